@@ -1,4 +1,4 @@
-//! The files of a chunk store: objects, checksums, intents, tombstones, processes, scrub state.
+//! The files of a chunk store: objects, checksums, intents, tombstones, processes, scrub state, shadows, generations.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,6 +6,8 @@ use std::sync::Arc;
 use ministry_storage::chunk_store::ScrubState;
 use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, RealDisk};
 use ministry_tests::{Program, sandbox};
+use ministry_types::format::FeatureLevel;
+use ministry_types::shadows::Shadow;
 use ministry_types::{Incarnation, InodeId, ObjectId, ShardId, Timestamp, TruncateMark};
 
 use crate::release::Release;
@@ -17,6 +19,7 @@ const UNSYNCED: ObjectId = ObjectId { inode: InodeId(5_000_003), shard: ShardId(
 const MARKS: &[TruncateMark] = &[TruncateMark { sequence: 1 << 60, size: 15_000 }];
 const SCRUB: ScrubState =
     ScrubState { verified: Timestamp(1 << 59), running: Some((Timestamp(1 << 60), 300)) };
+const SHADOW: Shadow = Shadow { sequence: 1 << 61, slot: 700, end: 20_000 };
 
 fn open(folder: &Path, process: u64) -> ChunkStore {
     let options = ChunkStoreOptions::new(Incarnation(process));
@@ -38,6 +41,37 @@ fn fill(folder: &Path) {
     let store = open(folder, 12);
     store.write(KEPT, 6_000, &[7; 10], None, MARKS).unwrap();
     store.write(UNSYNCED, 0, b"unsynced", None, &[]).unwrap();
+}
+
+/// Adds what is stored from feature level 3 on.
+fn fill_shadows(folder: &Path) {
+    let store = open(folder, 21);
+    store.set_level(FeatureLevel::SNAPSHOTS);
+    store.witness(Incarnation(99), 1 << 40);
+    store.advance().unwrap();
+    store.write(KEPT, 0, &[7; 20_000], None, &[]).unwrap();
+    store.fence(KEPT, &[SHADOW.mark()]).unwrap();
+    store.save(KEPT.shadow(SHADOW.slot), 4_096, &[7; 4_096], &[SHADOW.own_mark()]).unwrap();
+    store.write(KEPT, 5_000, &[8; 10], None, &[SHADOW.mark()]).unwrap();
+    store.close().unwrap();
+}
+
+#[test]
+fn shadows_and_generations_keep_their_files_and_their_meaning() {
+    let now = sandbox::folder();
+    fill_shadows(now.path());
+    for release in Release::with_snapshots() {
+        let old = release.unpack("shadow-store");
+        Program::new("diff").arg("-r").args([old.path(), now.path()]).ok();
+        let (store, shadow) = (open(old.path(), 22), KEPT.shadow(SHADOW.slot));
+        assert_eq!(store.shadow_with(shadow, 0..1).unwrap(), None);
+        assert_eq!(store.shadow_with(shadow, 1..2).unwrap(), Some(SHADOW.sequence));
+        assert!(store.read(shadow, 5_000, 10, &[SHADOW.own_mark()]).unwrap().data == [7; 10][..]);
+        assert!(store.read(KEPT, 5_000, 10, &[SHADOW.mark()]).unwrap().data == [8; 10][..]);
+        let history = store.history();
+        assert!(history.processes[0].0 == Incarnation(21) && history.processes[0].1 > 0);
+        assert_eq!(history.witnessed[&Incarnation(99)], 1 << 40);
+    }
 }
 
 #[test]
@@ -76,4 +110,7 @@ fn write_fixture() {
     let folder = sandbox::folder();
     fill(folder.path());
     Release::next().pack("chunk-store", folder.path(), &["."]);
+    let folder = sandbox::folder();
+    fill_shadows(folder.path());
+    Release::next().pack("shadow-store", folder.path(), &["."]);
 }

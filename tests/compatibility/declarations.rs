@@ -13,13 +13,31 @@ use crate::source;
 const STORING: [&str; 2] = ["src/namespace", "roles"];
 /// Crates with types that those of other crates contain.
 const SHARED: [&str; 2] = ["src/types", "src/wire"];
-/// Other stored types.
-const ROOTS: [(&str, &str); 5] = [
+/// Other stored types, with the index of a stash and what a mount hands to its next process.
+const ROOTS: [(&str, &str); 8] = [
     ("raft", "Kind"),
+    ("src/fuse", "Carried"),
+    ("src/fuse", "Setup"),
+    ("src/mirror", "Record"),
     ("src/types", "Event"),
     ("src/wire", "Applied"),
     ("src/wire", "Entry"),
     ("src/wire", "Vote"),
+];
+
+/// Several modules have an alias of this name, and the parser cannot tell them apart.
+const AMBIGUOUS: (&str, &str) = ("src/fuse", "Key");
+/// Where the types of JSON documents are: of outputs, of local files, and of messages between local processes.
+const JSON: [&str; 9] = [
+    "src/report",
+    "src/telemetry/src/http.rs",
+    "src/ministryctl/src/commands/balance",
+    "src/mirror/src/manifest",
+    "src/mirror/src/signing.rs",
+    "src/mirror/src/stash",
+    "src/ministryctl/src/audit_log",
+    "src/ministryctl/src/mount/channel.rs",
+    "src/csi/src/mounter.rs",
 ];
 
 struct Declaration {
@@ -106,7 +124,7 @@ fn parse(code: &str) -> BTreeMap<String, Declaration> {
         };
         let is_alias = keyword == "type";
         let is_encoded =
-            before.iter().any(|line| line.contains("Serialize") || line.starts_with("#[repr"));
+            before.iter().any(|line| line.contains("Serialize") || line.starts_with("#[repr(u"));
         let attributes = before.drain(..).filter(|line| line.starts_with("#[serde")).collect();
         if is_encoded || (is_alias && !found.contains_key(name)) {
             let (is_enum, members) = (keyword == "enum", members(&body));
@@ -140,7 +158,7 @@ fn sent() -> BTreeSet<String> {
 
 /// Returns all serialized types of some crates, some other types, and whatever they contain.
 fn reachable(whole: &[&str], roots: &[(&str, &str)]) -> BTreeSet<String> {
-    let folders = STORING.into_iter().chain(SHARED).chain(["raft"]);
+    let folders = STORING.into_iter().chain(SHARED).chain(["raft", "src/fuse", "src/mirror"]);
     let crates: BTreeMap<_, _> = folders.map(|one| (one, parse(&source::code(one)))).collect();
     let mut todo = roots.to_vec();
     for &folder in whole {
@@ -149,7 +167,7 @@ fn reachable(whole: &[&str], roots: &[(&str, &str)]) -> BTreeSet<String> {
     }
     let (mut seen, mut lines) = (BTreeSet::new(), BTreeSet::new());
     while let Some((folder, name)) = todo.pop() {
-        if !seen.insert((folder, name)) {
+        if (folder, name) == AMBIGUOUS || !seen.insert((folder, name)) {
             continue;
         }
         let declaration = &crates[folder][name];
@@ -169,8 +187,7 @@ fn reachable(whole: &[&str], roots: &[(&str, &str)]) -> BTreeSet<String> {
 /// Includes the fields that only a cluster in trouble prints.
 fn json() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    let balance = "src/ministryctl/src/commands/balance";
-    for path in ["src/report", "src/telemetry/src/http.rs", balance, "src/mirror/src/manifest"] {
+    for path in JSON {
         for (name, Declaration { attributes, members, .. }) in parse(&source::code(path)) {
             lines.extend(members.iter().map(|field| format!("{name}{attributes} {field}")));
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
@@ -65,6 +66,13 @@ macro_rules! for_each_message {
     };
 }
 
+/// The payloads that 9cb064b has added.
+macro_rules! for_each_later_message {
+    ($function:ident, $folder:expr) => {
+        $function::<Vec<Range<u64>>>(&$folder.join("data-dirty"));
+    };
+}
+
 fn line(value: &(impl Serialize + Debug)) -> String {
     format!("{} {value:?}", HEXLOWER.encode(&postcard::to_stdvec(value).unwrap()))
 }
@@ -117,6 +125,9 @@ fn released_messages_decode_to_their_values_and_back() {
     for release in Release::rolling() {
         let folder = release.unpack("wire");
         for_each_message!(check, folder.path());
+        if release.has_snapshots() {
+            for_each_later_message!(check, folder.path());
+        }
     }
 }
 
@@ -128,5 +139,6 @@ fn write_fixture() {
     Release::next().pack("encodings", folder.path(), &["."]);
     let folder = sandbox::folder();
     for_each_message!(write, folder.path());
+    for_each_later_message!(write, folder.path());
     Release::next().pack("wire", folder.path(), &["."]);
 }

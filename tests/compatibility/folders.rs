@@ -20,7 +20,7 @@ use ministry_types::kv::KvRead;
 use ministry_types::limits::{CHUNK_BYTES, PLACEMENT_GROUPS};
 
 use crate::release::Release;
-use crate::{certificates, growth, source, volumes};
+use crate::{certificates, growth, local_files, snapshots, source, suspension, volumes};
 
 /// Lists what `rescue` restores.
 pub const CONTENTS: &str = r"
@@ -33,8 +33,18 @@ const ATTRIBUTES: &str = "
 const LISTINGS: [(&str, &str); 2] = [("attributes.txt", ATTRIBUTES), ("contents.txt", CONTENTS)];
 /// Both pools have split each of their groups once.
 const SPLIT_GROUPS: usize = 4 * PLACEMENT_GROUPS as usize;
-/// Kinds of records that only the fixtures of `logs` have.
-const ONLY_IN_LOGS: [&str; 3] = ["COMMIT", "LATE", "REVIVED"];
+/// Kinds of records that need a rare event or last only a moment. The fixtures of `logs` have them.
+const ONLY_IN_LOGS: [&str; 9] = [
+    "Commit",
+    "Late",
+    "Revived",
+    "Detached",
+    "EntryCopy",
+    "Ephemeral",
+    "EphemeralIndex",
+    "Expiring",
+    "Prunable",
+];
 
 /// Gives this thread and its children a loopback interface and a host name of their own. The
 /// folders contain fixed addresses, and RocksDB writes the host name into its tables.
@@ -49,7 +59,7 @@ pub fn run(folder: &Path, script: &str) -> String {
     Program::script(script).dir(folder).ok()
 }
 
-fn assert_listing(cluster: &Cluster, folder: &Path, (file, script): (&str, &str)) {
+pub fn assert_listing(cluster: &Cluster, folder: &Path, (file, script): (&str, &str)) {
     fs::write(cluster.top().join("found"), run(folder, script)).unwrap();
     Program::new("diff").args([file, "found"]).dir(cluster.top()).ok();
 }
@@ -81,6 +91,10 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     let mut cluster = Cluster::bare();
     release.unpack_into(name, cluster.top());
     assert_rescued(&cluster, "before");
+    if release.has_snapshots() {
+        snapshots::check_rescue(&cluster, name);
+        suspension::prepare(&cluster);
+    }
 
     if always_renew || !certificates::are_fresh(cluster.top()) {
         certificates::renew(cluster.top());
@@ -108,6 +122,12 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     if release.rolls() {
         assert_eq!(growth::groups(&cluster).len(), SPLIT_GROUPS);
         volumes::check(&mut cluster, name);
+    }
+    if release.has_snapshots() {
+        snapshots::check(&cluster, name);
+        suspension::check(&cluster);
+        local_files::check(&cluster);
+        run(&cluster.scratch().join("before").join(local_files::DIRECTORY), local_files::UNSENT);
     }
 
     // The two ministries of the fixture have different pools. Each gets a neighbour in its pool.
@@ -145,7 +165,7 @@ fn check(release: &Release, name: &str, always_renew: bool) {
 
 #[test]
 fn stopped_nodes_open_with_equal_contents() {
-    Release::started().for_each(|release| check(&release, "stopped", false));
+    Release::all().for_each(|release| check(&release, "stopped", false));
 }
 
 /// Always renews the certificates, so that this works when the other test comes to need it.
@@ -293,9 +313,15 @@ async fn write_fixture() {
         cluster.wait_until_healthy();
         fill(&mount, &format!("{name}-all"), offset);
         volumes::fill(&cluster, name);
+        snapshots::fill(&cluster, name);
+        if name == "stopped" {
+            local_files::fill(&cluster);
+        }
         cluster.json(&["scrub", "--wait"]);
         end(&mut cluster, 2);
         fill(&mount, &format!("{name}-two"), offset + 3_000);
+        snapshots::fill_late(&cluster, name);
+        suspension::fill(&cluster, &spawner, name);
         let _programs = hold(&cluster, &spawner);
         for (file, script) in LISTINGS {
             fs::write(cluster.top().join(file), run(&mount, script)).unwrap();
@@ -316,6 +342,9 @@ async fn write_fixture() {
             "admin",
             certificates::AUTHORITY,
             volumes::RECORDS,
+            snapshots::RECORDS,
+            suspension::RECORD,
+            local_files::FOLDER,
             attributes,
             contents,
         ];

@@ -11,7 +11,7 @@ use ministry_tests::{Cluster, Plan, Program};
 use serde_json::Value;
 
 use crate::release::Release;
-use crate::source;
+use crate::{snapshots, source};
 
 type Lines = BTreeSet<String>;
 
@@ -39,7 +39,8 @@ const MOUNT_OPTIONS: &str = "ro rw allow_other noallow_other exec noexec suid no
     user nouser users nousers owner noowner group nogroup comment=a silent loud lazytime \
     nolazytime nomand noiversion norelatime nostrictatime x-a X-a \
     kernel_cache=off kernel_cache=names kernel_cache=attributes kernel_cache=data io=auto io=direct \
-    io=buffered allow_suid allow_dev cache_size=1G read_ahead=1M \
+    io=buffered allow_suid allow_dev cache_size=1G read_ahead=1M threads=2 snapshot=a \
+    permissions=auto permissions=minister permissions=kernel permissions=idmap \
     remount,user_id=0,group_id=0,rootmode=40000,fd=3,max_read=1,blksize=512";
 
 fn help(command: &str) -> Program {
@@ -194,9 +195,32 @@ fn documents(cluster: &Cluster) -> Lines {
     run("rm", &["/team/far"]);
     run("trash list", &["/team"]);
     run("trash restore", &["/team/far"]);
-    for command in ["volume list", "quota list", "client list"] {
+    for command in ["volume list", "quota list", "client list", "ministry list", "pool list"] {
         run(command, &[]);
     }
+    fs::write(cluster.mount(0).join("team/file"), "content").unwrap();
+    snapshots::create(cluster, ":/team", "one");
+    for command in ["snapshot create", "snapshot pin", "snapshot unpin"] {
+        run(command, &[":/team", "one"]);
+    }
+    run("snapshot list", &[]);
+    run("snapshot du", &[":/team"]);
+    run("snapshot history", &[":/team/file"]);
+    run("snapshot restore", &[":/team/file", "one"]);
+    run("snapshot clone", &[":/team", "one", ":/clone"]);
+    run("snapshot schedule", &[":/team", "--every", "1d", "--keep", "1"]);
+    run("snapshot delete", &[":/team", "one"]);
+    run("key create", &["key"]);
+    run("audit record", &[":/team", "audit.log", "--sign", "key", "--wait", "10ms"]);
+    run("audit verify", &["audit.log"]);
+    run("manifest create", &[":/team", "-o", "manifest.jsonl", "--sign", "key"]);
+    run("mirror", &[":/team", "copy"]);
+    run("stash create", &[":/team", "stash"]);
+    for command in ["stash sync", "stash status", "stash forget"] {
+        run(command, &["stash"]);
+    }
+    run("ministry spread", &[":/clone"]);
+    run("ministry spread", &[":/clone", "--off"]);
     let invited = run("invite", &["--client"]);
     let token = invited["tokens"][0]["token"].as_str().unwrap();
     let joined = run("client join", &[token, "--identity", "clients/other"]);

@@ -4,15 +4,17 @@
 //! |---|---|
 //! | `folders` | data folders of stopped and of killed nodes open with equal contents |
 //! | `volumes` | their volumes, quotas, trash, change feed and grants |
+//! | `snapshots`, `suspension` | their snapshots with shadows, and what is kept for a silent mount |
+//! | `local_files` | a stash, an audit log, a signed manifest and its mirror |
 //! | `growth` | their contents, while the cluster grows and its placement groups split |
-//! | `declarations` | stored types and messages only gain variants and methods at their end; JSON only gains fields |
+//! | `declarations` | stored types, messages and the state that a mount hands over only gain variants and methods at their end; JSON only gains fields |
 //! | `encodings` | the bytes of each variant of the public stored types, and of all messages |
 //! | `frames` | the bytes around the messages: handshake, envelope, data frames |
 //! | `logs` | replies, records and snapshots that long command logs produce |
 //! | `chunk_store` | the files of the chunk store |
 //! | `legacy` | the stores and log entries of 880a9c3 are converted, also across crashes |
 //! | `interfaces` | commands, flags, mount options, settings, JSON, metrics, routes |
-//! | `api`, `api_types`, `api_bdb654a` | programs for the promised Rust API; only add to them |
+//! | `api`, `api_types`, `api_bdb654a`, `api_9cb064b` | programs for the promised Rust API; only add to them |
 //! | `rolling` | the programs of the last release work together with these |
 //!
 //! A failure means that this build breaks a release: change the build, never a fixture.
@@ -20,6 +22,7 @@
 //! `write_fixture`.
 
 mod api;
+mod api_9cb064b;
 mod api_bdb654a;
 mod api_types;
 mod arbitrary;
@@ -32,8 +35,12 @@ mod frames;
 mod growth;
 mod interfaces;
 mod legacy;
+mod local_files;
 mod logs;
 mod release;
 mod rolling;
+mod script;
+mod snapshots;
 mod source;
+mod suspension;
 mod volumes;

@@ -13,11 +13,12 @@ use tempfile::TempDir;
 const RELEASES: &[(&str, &str)] = &[
     ("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99"),
     ("bdb654a", "334f2e8a47a58bf611a719161b0e1ebc7b153e977b38adf598fdf61a810f60c0"),
+    ("9cb064b", "43d4a920014f662bc20629e6e195a6aa09d59862095ab607e5a1ba90fa88dd97"),
 ];
 /// The same for the release whose stores are converted. It has only folders, interfaces and what `legacy` needs.
 const LEGACY: (&str, &str) =
     ("880a9c3", "0661bc249430ee1009cb62967837b0360799eaf0f2cac11f7cea540eb7698734");
-const BYTES_MAX: u64 = 2 << 20;
+const BYTES_MAX: u64 = 3 << 20;
 
 /// The fixtures of one release.
 pub struct Release {
@@ -45,7 +46,12 @@ impl Release {
         Release::all().filter(Release::rolls)
     }
 
-    /// Returns the releases whose nodes are started: the last one, and in a long run all.
+    /// Returns the releases that had feature level 3.
+    pub fn with_snapshots() -> impl Iterator<Item = Release> {
+        Release::all().filter(Release::has_snapshots)
+    }
+
+    /// Returns the releases whose killed nodes are started: the last one, and in a long run all.
     pub fn started() -> impl Iterator<Item = Release> {
         Release::since(if sizes::is_long() { 0 } else { RELEASES.len() - 1 })
     }
@@ -72,9 +78,15 @@ impl Release {
         self.has_pools() && !self.folder.ends_with("0ce3b96")
     }
 
+    /// Such a release also has a suspension and local files.
+    pub fn has_snapshots(&self) -> bool {
+        self.rolls() && !self.folder.ends_with("bdb654a")
+    }
+
     /// Returns the release whose fixtures are being written.
     pub fn next() -> Release {
-        Release::named(&std::env::var("MINISTRY_RELEASE").expect("run tests/compatibility/write"))
+        let folder = std::env::var_os("MINISTRY_FIXTURES").expect("run tests/compatibility/write");
+        Release { folder: folder.into() }
     }
 
     pub fn path(&self, file: &str) -> PathBuf {

@@ -1,7 +1,7 @@
 //! A rolling upgrade from the programs of the last release, with a rollback and a finalization.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::folders::assert_intact;
 use crate::release::Release;
-use crate::source;
+use crate::{snapshots, source};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// Bytes on each side of a border between chunks that are written and compared.
@@ -70,6 +70,8 @@ struct Upgrade {
     sides: [Side; 2],
     /// The loads of both sides, between two steps.
     loads: Vec<Load>,
+    /// The content of each snapshot, by its name.
+    snapshots: BTreeMap<String, BTreeMap<PathBuf, tree::Object>>,
     steps: u64,
 }
 
@@ -143,19 +145,46 @@ impl Upgrade {
         assert!(read(mount) == read(&self.cluster.scratch()), "the wide file differs in {mount:?}");
     }
 
-    /// Takes a snapshot under both loads, once no old limited mount writes. Returns its folder with its content.
-    fn take_snapshot(&mut self) -> (PathBuf, BTreeMap<PathBuf, tree::Object>) {
-        self.cluster.use_programs(&self.sides[OLD].programs);
-        fs::create_dir(self.sides[OLD].writing.join("limited")).unwrap();
-        self.cluster.add_limited_mount(&["--path", "/limited"]);
-        self.cluster.use_programs(&self.sides[NEW].programs);
-        let create = self.cluster.ctl(&["snapshot", "create", ":/", "mixed"]);
-        assert!(create.fails().err.contains("the limited client"));
-        self.cluster.unmount_last();
-        self.step("a snapshot is taken", |_, _| drop(create.ok()));
-        let folder = self.sides[NEW].reading.join(".snapshots/mixed");
+    /// Takes a snapshot under both loads, with the program of a side.
+    fn take_snapshot(&mut self, side: usize, name: &str) {
+        self.cluster.use_programs(&self.sides[side].programs);
+        let create =
+            |this: &mut Upgrade, _: &[Running]| snapshots::create(&this.cluster, ":/", name);
+        self.step(&format!("the snapshot {name} is taken"), create);
+        let folder = self.sides[side].reading.join(".snapshots").join(name);
         self.verify_wide(&folder);
-        (self.sides[NEW].writing.join(".snapshots/mixed"), tree::read(&folder))
+        self.snapshots.insert(name.to_owned(), tree::read(&folder));
+    }
+
+    fn delete_snapshot(&mut self, name: &str) {
+        self.snapshots.remove(name);
+        let delete = self.cluster.ctl(&["snapshot", "delete", ":/", name]);
+        self.step(&format!("the snapshot {name} is deleted"), |_, _| drop(delete.ok()));
+    }
+
+    fn verify_snapshots(&self, side: usize) {
+        for (name, content) in &self.snapshots {
+            let folder = self.sides[side].reading.join(".snapshots").join(name);
+            tree::compare(content, &tree::read(&folder));
+        }
+    }
+
+    /// Gives a running old mount the new program, under a load, an open file and a lock.
+    fn upgrade_old_mount(&mut self) {
+        let [old, new] = [OLD, NEW].map(|side| self.sides[side].writing.join("held"));
+        let held = File::create_new(old).unwrap();
+        held.lock().unwrap();
+        held.write_all_at(b"before", 0).unwrap();
+        self.cluster.use_programs(&self.sides[NEW].programs);
+        let upgrade =
+            self.cluster.plain_ctl().args(["mount", "--upgrade"]).arg(&self.sides[OLD].writing);
+        self.step("an old mount gets the new program", |_, _| drop(upgrade.ok()));
+        held.write_all_at(b" and after", 6).unwrap();
+        let other = File::open(&new).unwrap();
+        assert!(matches!(other.try_lock(), Err(TryLockError::WouldBlock)));
+        drop(held);
+        other.lock().unwrap();
+        assert_eq!(fs::read_to_string(new).unwrap(), "before and after");
     }
 
     fn await_state(&self, state: &str, level: u32) -> Value {
@@ -181,9 +210,10 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
     fs::create_dir(sides[OLD].writing.join("part")).unwrap();
     cluster.json(&["ministry", "create", "--subtree", "/part", "--replicas", "3", "--wait"]);
     let loads = vec![sides[OLD].load(1, "old"), sides[NEW].load(2, "new")];
-    let mut upgrade = Upgrade { cluster, sides, loads, steps: 0 };
+    let mut upgrade = Upgrade { cluster, sides, loads, snapshots: BTreeMap::new(), steps: 0 };
     upgrade.await_state("current", before);
     upgrade.change_wide();
+    upgrade.take_snapshot(OLD, "old");
 
     // Each program also opens what the other has left at a kill.
     let ends = [Cluster::stop_node, Cluster::kill_node];
@@ -191,19 +221,21 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
         upgrade.install(node, NEW, ends[node % 2]);
         upgrade.await_state(if node + 1 < nodes { "rolling" } else { "ready" }, before);
     }
+    // The old programs must understand the shadows that the new ones have saved.
+    upgrade.take_snapshot(NEW, "unfinalized");
     for node in 0..nodes {
         upgrade.install(node, OLD, ends[node % 2]);
         upgrade.await_state(if node + 1 < nodes { "rolling" } else { "current" }, before);
     }
+    upgrade.verify_snapshots(OLD);
     for node in (1..nodes).rev() {
         upgrade.install(node, NEW, ends[(node + 1) % 2]);
     }
     let refused = upgrade.cluster.ctl(&["upgrade", "finalize"]).fails();
     assert!(refused.err.contains(&upgrade.cluster.id(0)[..8]), "{refused}");
+    upgrade.take_snapshot(NEW, "mixed");
+    upgrade.delete_snapshot("unfinalized");
     upgrade.install(0, NEW, Cluster::kill_node);
-
-    upgrade.cluster.use_programs(&upgrade.sides[NEW].programs);
-    assert!(upgrade.cluster.ctl(&["snapshot", "create", ":/"]).fails().err.contains("level 3"));
 
     upgrade.step("the upgrade is finalized", |this, _| {
         this.cluster.json(&["upgrade", "finalize"]);
@@ -211,10 +243,12 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
         let mounts = status["mounts"].as_array().unwrap();
         assert!(mounts.iter().any(|mount| mount["max_level"] == before), "{status}");
     });
-    let (snapshot, content) = upgrade.take_snapshot();
+    upgrade.take_snapshot(NEW, "new");
     // The stores were written at the old level, and now begin to use the new one.
     (0..nodes).for_each(|node| upgrade.install(node, NEW, ends[node % 2]));
-    tree::compare(&content, &tree::read(&snapshot));
+    upgrade.delete_snapshot("mixed");
+    upgrade.upgrade_old_mount();
+    [OLD, NEW].into_iter().for_each(|side| upgrade.verify_snapshots(side));
 
     let Upgrade { cluster, sides, loads, .. } = &mut upgrade;
     cluster.use_programs(&sides[NEW].programs);

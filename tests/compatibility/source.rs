@@ -25,12 +25,18 @@ pub fn code(path: &str) -> String {
 /// Returns the tag of each kind of record in the state of a ministry, with its name.
 pub fn record_tags() -> Vec<(u8, String)> {
     let tag = |line: &str| {
-        let (name, number) = line.strip_prefix("const ")?.split_once(": u8 = 0x")?;
-        Some((u8::from_str_radix(number.strip_suffix(';')?, 16).ok()?, name.to_owned()))
+        let (name, rest) = line.trim_start().split_once(" = 0x")?;
+        Some((u8::from_str_radix(rest.split_once(',')?.0, 16).ok()?, name.to_owned()))
     };
-    let mut tags: Vec<_> = code("src/namespace/src/keys.rs").lines().filter_map(tag).collect();
+    let mut tags: Vec<_> =
+        code("src/namespace/src/keys/schema.rs").lines().filter_map(tag).collect();
     // Only the result of a transaction has it.
-    tags.retain(|(_, name)| name != "SHIPPED_EVENTS");
-    assert!(!tags.is_empty(), "the tags have moved");
+    tags.retain(|(_, name)| name != "ShippedEvents");
     tags
+}
+
+/// Only the writers of fixtures need the tags, and these rarely run.
+#[test]
+fn the_tags_of_records_are_found() {
+    assert!(record_tags().contains(&(0x10, "Inode".into())), "the tags have moved");
 }

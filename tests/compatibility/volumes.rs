@@ -5,6 +5,8 @@ use std::path::Path;
 
 use ministry_tests::{Cluster, Program};
 
+use crate::script;
+
 /// The folder with the cursors and events of the watches.
 pub const RECORDS: &str = "volumes";
 /// The credentials of the limited client. The second mount uses them.
@@ -19,13 +21,7 @@ ministryctl watch --fs-path "/$TEAM" --cursor "$records.cursor" --count "$count"
 "#;
 
 fn run(cluster: &Cluster, text: &str, team: &str) {
-    let program = cluster.plain_ctl().line();
-    Program::script(&format!("ministryctl() {{ '{program}' \"$@\"; }}\n{text}"))
-        .env("MINISTRY_ADMIN", cluster.top().join("admin"))
-        .env("TOP", cluster.top())
-        .env("TEAM", team)
-        .dir(cluster.mount(0))
-        .ok();
+    script::on_mount(cluster, text).env("TEAM", team).ok();
 }
 
 pub fn fill(cluster: &Cluster, fixture: &str) {

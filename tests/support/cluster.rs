@@ -284,7 +284,7 @@ impl Cluster {
             (&self.top.join("mounts").join(number.to_string()), options),
             &identity,
             &self.top.join("log").join(format!("mount-{number}.log")),
-            // The last release lacks the option.
+            // Release bdb654a lacks the option.
             self.threads.filter(|_| self.binaries == binaries()),
         );
         self.mounts.push(mount);

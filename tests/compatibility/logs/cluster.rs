@@ -1,17 +1,18 @@
 //! Random cluster logs, in which each kind of order succeeds.
 
-use std::collections::HashSet;
-use std::mem::discriminant;
+use std::collections::BTreeSet;
 
 use ministry_roles::government::{
-    Government, GrantOrder, Order, OrderReply, Proposal, VolumeOrder,
+    Government, GrantOrder, NewMigration, Order, OrderReply, Proposal, SnapshotOrder, VolumeOrder,
 };
+use ministry_types::balance::Holder;
 use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::PLACEMENT_GROUPS;
 use ministry_types::migration::MigrationKind;
 use ministry_types::pools::Replication;
-use ministry_types::{GroupId, Incarnation, InodeId, LogIndex, NodeId};
+use ministry_types::volumes::VolumeId;
+use ministry_types::{GroupId, Incarnation, InodeId, LogIndex, MinistryId, NodeId};
 
 use super::Log;
 use crate::arbitrary::Arbitrary;
@@ -72,22 +73,55 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
         }
         Order::Volume(order) => adapt_to_volumes(order, state),
         Order::PrepareLevel { level } => level.0 += 1,
-        Order::Balanced { order, .. } => {
+        Order::Balanced { order, .. } | Order::Relieve { order, .. } => {
             **order = source.such_that(|order| matches!(order, Order::Appoint { .. }));
             adapt(order, state, source);
         }
-        Order::BeginMigration(new) => {
-            let owned = state.ownership().numbers_of(new.source);
-            new.roots = Vec::from_iter(owned.intervals().last().map(|of| InodeId(of.end.0 - 1)));
-            let nodes = (0..NODES).map(node).filter(|node| state.check_new_member(*node).is_ok());
-            new.members = nodes.take(3).collect();
-            match new.kind {
-                MigrationKind::Split => new.target = state.next_ministry(),
-                MigrationKind::Move => {}
-                MigrationKind::Merge => new.roots.clear(),
-            }
+        Order::BeginMigration(new) => adapt_beginning(new, state),
+        Order::BeginChore(new) => {
+            new.kind = MigrationKind::Move;
+            adapt_beginning(new, state);
         }
+        Order::Spread { directory, ministries, .. } => {
+            (*directory, *ministries) = (InodeId::ROOT, ministries.map(|count| count + 2));
+        }
+        Order::CreateHolder { directory, holder, split } => {
+            (*directory, *holder, split.kind) =
+                (InodeId::ROOT, Holder::Planned(0), MigrationKind::Split);
+            adapt_beginning(split, state);
+        }
+        Order::Snapshot(order) => adapt_to_snapshots(order, state),
         _ => adapt_to_migration(order, state),
+    }
+}
+
+fn adapt_beginning(new: &mut NewMigration, state: &Government) {
+    let owned = state.ownership().numbers_of(new.source);
+    new.roots = Vec::from_iter(owned.intervals().last().map(|of| InodeId(of.end.0 - 1)));
+    let nodes = (0..NODES).map(node).filter(|node| state.check_new_member(*node).is_ok());
+    new.members = nodes.take(3).collect();
+    match new.kind {
+        MigrationKind::Split => new.target = state.next_ministry(),
+        MigrationKind::Move => {}
+        MigrationKind::Merge => new.roots.clear(),
+    }
+}
+
+fn adapt_to_snapshots(order: &mut SnapshotOrder, state: &Government) {
+    let table = state.snapshots();
+    let taking = table.taking.as_ref().map(|row| row.id).unwrap_or_default();
+    match order {
+        SnapshotOrder::Begin { volume, .. } | SnapshotOrder::Schedule(volume, _) => {
+            *volume = VolumeId::ROOT;
+        }
+        SnapshotOrder::Complete { id, last_ministry, verifier } => {
+            (*id, *verifier) = (taking, state.newest_verifier());
+            *last_ministry = MinistryId(state.next_ministry().0 - 1);
+        }
+        SnapshotOrder::Abandon(id, _) => *id = taking,
+        SnapshotOrder::Delete(id) | SnapshotOrder::Pin(id, _) => {
+            *id = table.rows.keys().next().copied().unwrap_or_default();
+        }
     }
 }
 
@@ -124,7 +158,16 @@ fn adapt_to_migration(order: &mut Order, state: &Government) {
 fn advances_migrations(order: &Order) -> bool {
     let words =
         ["level", "hand-over", "split", "move", "merge", "end-migration", "remove-ministry"];
-    order.is_about_batch() || words.contains(&order.word())
+    order.is_about_batch() || [&words[..], &["spread", "chore"]].concat().contains(&order.word())
+}
+
+/// Returns the name of the variant, and for snapshots that of the inner one.
+fn kind(order: &Order) -> String {
+    let text = match order {
+        Order::Snapshot(order) => format!("Snapshot{order:?}"),
+        order => format!("{order:?}"),
+    };
+    text.chars().take_while(char::is_ascii_alphabetic).collect()
 }
 
 pub(super) fn generate() -> Vec<Log> {
@@ -137,7 +180,7 @@ pub(super) fn generate() -> Vec<Log> {
     source.pool("InodeId", 2..100);
     source.pool("identity", [node(3).to_string(), "a".repeat(32), "b".repeat(32)]);
     source.pool("replication", [Replication::default(), Replication { min: 3, max: 5 }]);
-    let (mut logs, mut tried, mut done) = (Vec::new(), HashSet::new(), HashSet::new());
+    let (mut logs, mut tried, mut done) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for number in 0..LOGS {
         let (mut log, mut state) = (Log::new(GroupId::CLUSTER), Government::default());
         for index in 1..=ENTRIES {
@@ -152,17 +195,19 @@ pub(super) fn generate() -> Vec<Log> {
                 proposal.order = Order::Register { node, profile: source.any() };
             } else if number % 2 == 1 && index > ENTRIES / 4 && !source.one_in(8) {
                 proposal.order = source.such_that(advances_migrations);
+            } else if index > ENTRIES / 2 && source.one_in(4) {
+                proposal.order = Order::Snapshot(source.any());
             }
             adapt(&mut proposal.order, &state, &mut source);
             log.apply(&proposal.encode());
-            tried.insert(discriminant(&proposal.order));
+            tried.insert(kind(&proposal.order));
             if !matches!(state.apply(LogIndex(index), &proposal).0, OrderReply::Refused(_)) {
-                done.insert(discriminant(&proposal.order));
+                done.insert(kind(&proposal.order));
             }
         }
         logs.push(log);
     }
     assert_eq!(source.chosen, source.offered);
-    assert_eq!(done, tried, "a kind of order never succeeds");
+    assert_eq!(&tried - &done, BTreeSet::new(), "kinds of orders that never succeed");
     logs
 }

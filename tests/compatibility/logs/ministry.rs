@@ -1,16 +1,19 @@
 //! Random logs of a ministry. Values come from small pools, so that commands meet each other.
 
+use std::collections::BTreeMap;
+
 use ministry_namespace::{
-    Command, CommandReply, MigrationStep, Namespace, Overlay, RevivalStep, Revived, TrashScan,
-    VolumeStep, announcement,
+    Command, CommandReply, MigrationStep, Namespace, Overlay, Pruning, RevivalStep, Revived,
+    SnapshotStep, SuspensionStep, TrashScan, VolumeStep, announcement,
 };
 use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::MemoryKv;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::locks::LockRange;
-use ministry_types::migration::BatchNumber;
+use ministry_types::migration::{BatchNumber, EntriesPart};
 use ministry_types::operations::{JournalStep, LockWait, Operation, Outcome};
+use ministry_types::snapshots::SnapshotId;
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{
     Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MapVersion, MinistryId, SessionId,
@@ -89,6 +92,8 @@ struct Generator {
     epoch: Epoch,
     now: i64,
     inodes: Vec<InodeId>,
+    /// The complete snapshots.
+    snapshots: BTreeMap<SnapshotId, VolumeId>,
 }
 
 impl Generator {
@@ -231,7 +236,7 @@ impl Generator {
                 let pending = self.rules.pending_purges(&*self.log.kv, InodeId(0), 1).unwrap();
                 inodes.extend(pending.iter().map(|purge| purge.inode));
             }
-            Command::Settle { unlogged, then, .. } => {
+            Command::Settle { unlogged, then, .. } | Command::SettleBy { unlogged, then, .. } => {
                 *then = then.as_ref().map(|_| Box::new(self.change(|_| true)));
                 for one in unlogged {
                     let file = self.attributes(one.inode).filter(|of| of.kind == FileKind::Regular);
@@ -251,7 +256,14 @@ impl Generator {
             Command::Traced { command, .. } => **command = self.change(|_| true),
             Command::Journal { steps, .. }
             | Command::JournalAt { steps, .. }
-            | Command::JournalReceived { steps, .. } => steps.clear(),
+            | Command::JournalReceived { steps, .. }
+            | Command::Suspension { step: SuspensionStep::Journal { steps, .. }, .. } => {
+                steps.clear()
+            }
+            // Tables must follow each other, see `snapshot`.
+            Command::Snapshot { step: step @ SnapshotStep::Table { .. }, .. } => {
+                *step = SnapshotStep::BeginShadows(self.inodes.clone())
+            }
             // A random table would have cycles.
             Command::Volume { step: VolumeStep::Table(table), .. } => {
                 let mut sound = Volumes::default();
@@ -301,6 +313,60 @@ impl Generator {
         }
     }
 
+    /// Begins to copy a large directory to the other ministry, and gives that up.
+    fn copy_entries(&mut self) {
+        let (batch, directory) = (BatchNumber(self.log.lines.len() as u64), InodeId::ROOT);
+        let entries = self.rules.export_entries(&*self.log.kv, directory, 0, 5).unwrap();
+        let part = EntriesPart { batch, directory, part: 0, entries, frozen: None };
+        for step in [MigrationStep::CopyEntries(part), MigrationStep::DropCopy(batch)] {
+            self.other.apply(&Command::Migration { epoch: Epoch(0), step }.encode());
+        }
+    }
+
+    fn snapshot_step(&mut self, step: SnapshotStep) {
+        self.apply(&Command::Snapshot { epoch: self.epoch, step });
+    }
+
+    fn snapshot_table(&mut self, taking: Option<(SnapshotId, VolumeId)>) {
+        let (version, complete) = (MapVersion(self.log.lines.len() as u64), self.snapshots.clone());
+        self.snapshot_step(SnapshotStep::Table { version, complete, taking });
+    }
+
+    /// Takes a snapshot, or deletes one and frees what it has kept.
+    fn snapshot(&mut self) {
+        if self.snapshots.is_empty() || self.source.one_in(2) {
+            let id = SnapshotId(self.log.lines.len() as u64);
+            self.snapshot_table(Some((id, VolumeId::ROOT)));
+            self.snapshot_step(SnapshotStep::Take(id));
+            self.snapshots.insert(id, VolumeId::ROOT);
+            self.snapshot_table(None);
+            return self.snapshot_step(SnapshotStep::BeginShadows(self.inodes.clone()));
+        }
+        let oldest = self.source.one_in(2);
+        let gone = if oldest { self.snapshots.pop_first() } else { self.snapshots.pop_last() };
+        self.snapshot_table(None);
+        self.snapshot_step(SnapshotStep::Expire(gone.unwrap().0));
+        for inode in self.rules.prunable(&*self.log.kv, InodeId(0), 4).unwrap() {
+            let mark = self.attributes(inode).map_or(0, |of| of.layout.truncate_sequence());
+            self.apply(&Command::TruncatesDone { epoch: self.epoch, done: vec![(inode, mark)] });
+            match self.rules.pruning(&*self.log.kv, inode).unwrap() {
+                Some(Pruning::End) => self.snapshot_step(SnapshotStep::EndShadows(inode)),
+                Some(Pruning::Prune { shadow, .. }) => {
+                    self.snapshot_step(SnapshotStep::Pruned(inode, shadow.sequence))
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Suspends a session that has the newest files open. Random commands then go on with it.
+    fn suspend(&mut self) {
+        let open = self.inodes.iter().rev().take(4).copied().collect();
+        let step = SuspensionStep::Begin { time: Timestamp(self.now), open, heir: None };
+        let session = self.source.any();
+        self.apply(&Command::Suspension { epoch: self.epoch, session, step });
+    }
+
     fn round(&mut self) {
         let (epoch, session, client) = (self.epoch, self.source.any(), self.source.any());
         for session in SESSIONS {
@@ -345,6 +411,7 @@ pub(super) fn generate(seed: u64) -> [Log; 2] {
         epoch,
         now: time.0,
         inodes: vec![InodeId::ROOT],
+        snapshots: BTreeMap::new(),
     };
     let node = generator.source.any();
     generator.other.apply(&Command::barrier(Epoch(0)).encode());
@@ -354,6 +421,9 @@ pub(super) fn generate(seed: u64) -> [Log; 2] {
     while generator.log.lines.len() < ENTRIES {
         generator.round();
         generator.migrate();
+        generator.snapshot();
+        generator.suspend();
+        generator.copy_entries();
     }
     let epoch = generator.epoch.next();
     generator.apply(&Command::Reign { epoch, node, time });
