@@ -1,13 +1,14 @@
 //! The cost of each call: messages to the minister and commits of its log. The test measures every
 //! row of `docs/reference/budgets.md` over many calls.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, PermissionsExt, fchown};
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use ministry_tests::{Cluster, tree};
+use ministry_tests::{Cluster, Plan, tree};
 use rustix::fs::{Access, Mode, OFlags, access, getxattr};
 use rustix::io::Errno;
 
@@ -16,22 +17,38 @@ use crate::own_directories::set_dirsync;
 
 /// Calls per measurement.
 const CALLS: usize = 60;
-/// Commits with other causes: unlogged state is settled ten times a second, and the president
-/// writes orders.
-const OTHER_COMMITS_PER_SECOND: f64 = 11.0;
-const OTHER_COMMITS: f64 = 2.0;
-/// A mount sends its changes in own directories every 20 ms, in one commit.
-const BATCHES_PER_SECOND: f64 = 50.0;
-/// A coordinator removes its commit records in batches.
-const FORGETS_PER_SECOND: f64 = 10.0;
-/// Messages that belong to no call: keep-alives.
-const OTHER_MESSAGES_PER_SECOND: f64 = 2.0;
-const OTHER_MESSAGES: f64 = 6.0;
+/// Kinds of messages and commits that a series needs a few times, however long it takes: to read its directory, to ask
+/// for it, to get inode numbers and claims, and to log the journal before that.
+const PREPARING: [&str; 6] = ["lookup", "getattr", "own", "reserve_numbers", "claims", "journal"];
+/// The pause after a refused request for a directory doubles eight times.
+const PREPARING_MAX: u64 = 10;
 
-#[derive(Debug, Clone, Copy)]
-struct Cost {
-    messages: f64,
-    commits: f64,
+/// Counts by kind.
+#[derive(Debug, Default)]
+struct Kinds(BTreeMap<String, u64>);
+
+impl Kinds {
+    /// Adds the series of a metric that have a text in their labels. The first label is the kind.
+    fn add(&mut self, page: &str, name: &str, text: &str) {
+        for line in page.lines().filter(|line| line.starts_with(name) && line.contains(text)) {
+            let kind = line.split('"').nth(1).expect("it has a label");
+            *self.0.entry(kind.to_owned()).or_default() += sum(line, name) as u64;
+        }
+    }
+
+    fn since(mut self, before: &Kinds) -> Kinds {
+        self.0.retain(|kind, count| {
+            *count -= before.0.get(kind).unwrap_or(&0);
+            *count > 0
+        });
+        self
+    }
+
+    /// Returns the sum, without what prepares a series.
+    fn of_calls(&self) -> u64 {
+        let spared = |kind: &str| if PREPARING.contains(&kind) { PREPARING_MAX } else { 0 };
+        self.0.iter().map(|(kind, count)| count.saturating_sub(spared(kind))).sum()
+    }
 }
 
 /// Returns the sum of all values of a metric on a page.
@@ -40,59 +57,50 @@ pub fn sum(page: &str, name: &str) -> f64 {
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
-fn counted(cluster: &Cluster) -> Cost {
-    let mut cost = Cost { messages: 0.0, commits: 0.0 };
+/// Starts a cluster whose first mount serves its metrics.
+fn start(mounts: usize) -> Cluster {
+    let mut cluster = Cluster::with(Plan { mounts: 0, ..Plan::default() });
+    cluster.add_mount_with(&format!("metrics={}", cluster.ports().spare(0)));
+    (1..mounts).for_each(|_| _ = cluster.add_mount());
+    cluster
+}
+
+/// Returns the messages and the commits that requests have caused. What timers cause depends on the speed of the machine.
+fn counted(cluster: &Cluster) -> [Kinds; 2] {
+    let [mut messages, mut commits] = <[Kinds; 2]>::default();
     for node in 0..cluster.nodes() {
-        let (status, page) = get(&cluster.ports().metrics(node), "/metrics");
-        assert!(status.contains("200"), "{status}");
-        cost.messages += sum(&page, "ministry_minister_change_seconds_count")
-            + sum(&page, "ministry_minister_query_seconds_count");
-        cost.commits += sum(&page, "ministry_raft_commit_seconds_count");
+        let page = cluster.page(node, "/metrics");
+        messages.add(&page, "ministry_minister_change_seconds_count", "");
+        messages.add(&page, "ministry_minister_query_seconds_count", "");
+        commits.add(&page, "ministry_minister_commands_total", r#"cause="request""#);
     }
-    cost
+    // A timer sends the batches of a journal. Those count for which the mount has waited.
+    let (_, page) = get(&cluster.ports().spare(0), "/metrics");
+    commits.0.insert("journal".into(), sum(&page, "ministry_client_journal_flushes_total") as u64);
+    // A timer also confirms that removed files are closed.
+    commits.0.remove("cleanup");
+    [messages, commits]
 }
 
 /// Makes a call [`CALLS`] times and compares its average cost with the page.
 fn measure(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
-    measure_beside(cluster, row, OTHER_COMMITS_PER_SECOND, call);
-}
-
-/// As [`measure`], for calls in an own directory.
-fn measure_journaled(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
-    measure_beside(cluster, row, OTHER_COMMITS_PER_SECOND + BATCHES_PER_SECOND, call);
-}
-
-fn measure_beside(
-    cluster: &Cluster,
-    row: &str,
-    commits_per_second: f64,
-    mut call: impl FnMut(usize),
-) {
     let page = include_str!("../../docs/reference/budgets.md");
     let line = page.lines().find(|line| line.starts_with(&format!("| {row} |")));
     let line = line.unwrap_or_else(|| panic!("the page has no row '{row}'"));
     let cells: Vec<f64> =
         line.split('|').skip(2).filter_map(|cell| cell.trim().parse().ok()).collect();
-    let [messages, commits] = cells[..] else { panic!("two numbers in the row '{row}': {line}") };
+    assert_eq!(cells.len(), 2, "two numbers in the row '{row}': {line}");
     // By then, the state of earlier calls is settled.
     std::thread::sleep(Duration::from_millis(400));
     let before = counted(cluster);
-    let began = Instant::now();
-    for number in 0..CALLS {
-        call(number);
+    (0..CALLS).for_each(call);
+    let [messages, commits] = counted(cluster);
+    let [messages, commits] = [messages.since(&before[0]), commits.since(&before[1])];
+    println!("{row}: messages {:?}, commits {:?}", messages.0, commits.0);
+    for (found, budget) in [messages, commits].iter().zip(cells) {
+        let allowed = (budget * CALLS as f64) as u64;
+        assert!(found.of_calls() <= allowed, "{row}: {found:?}, the page allows {allowed}");
     }
-    let seconds = began.elapsed().as_secs_f64();
-    let after = counted(cluster);
-    let calls = CALLS as f64;
-    let cost = Cost {
-        messages: (after.messages - before.messages) / calls,
-        commits: (after.commits - before.commits) / calls,
-    };
-    println!("{row}: {:.2} messages, {:.2} commits", cost.messages, cost.commits);
-    let others = (OTHER_MESSAGES + OTHER_MESSAGES_PER_SECOND * seconds) / calls;
-    assert!(cost.messages <= messages + others, "{row}: {cost:?}, the page says {messages}");
-    let others = (OTHER_COMMITS + commits_per_second * seconds) / calls;
-    assert!(cost.commits <= commits + others, "{row}: {cost:?}, the page says {commits}");
 }
 
 fn open(path: &Path) -> File {
@@ -105,7 +113,7 @@ fn calls_cost_what_the_page_says() {
         println!("skipped: the page is about mounts with default options");
         return;
     }
-    let cluster = Cluster::with_two_mounts();
+    let cluster = start(2);
     let new = cluster.mount(0).join("new");
     std::fs::create_dir(&new).unwrap();
     let own = |number: usize| new.join(format!("f{number}"));
@@ -116,28 +124,22 @@ fn calls_cost_what_the_page_says() {
         ("the same, 20 KiB", 20_000),
         ("the same, 300 KiB", 300_000),
     ] {
-        measure_journaled(&cluster, row, |number| {
-            std::fs::write(own(number + size), vec![1; size]).unwrap()
-        });
+        measure(&cluster, row, |number| std::fs::write(own(number + size), vec![1; size]).unwrap());
     }
-    measure_journaled(
-        &cluster,
-        "create, write, chown, chmod and utimens there, as by tar",
-        |number| {
-            let mut file = File::create_new(own(number + 1_000)).unwrap();
-            file.write_all(&vec![1; 500 * number]).unwrap();
-            fchown(&file, Some(7), Some(7)).unwrap();
-            file.set_permissions(Permissions::from_mode(0o600)).unwrap();
-            file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        },
-    );
-    measure_journaled(&cluster, "rename in a new directory", |number| {
+    measure(&cluster, "create, write, chown, chmod and utimens there, as by tar", |number| {
+        let mut file = File::create_new(own(number + 1_000)).unwrap();
+        file.write_all(&vec![1; 500 * number]).unwrap();
+        fchown(&file, Some(7), Some(7)).unwrap();
+        file.set_permissions(Permissions::from_mode(0o600)).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    });
+    measure(&cluster, "rename in a new directory", |number| {
         std::fs::rename(own(number + 100), own(number)).unwrap();
     });
-    measure_journaled(&cluster, "unlink in a new directory", |number| {
+    measure(&cluster, "unlink in a new directory", |number| {
         std::fs::remove_file(own(number)).unwrap();
     });
-    measure_journaled(&cluster, "`O_TMPFILE` and write in a new directory", |_| {
+    measure(&cluster, "`O_TMPFILE` and write in a new directory", |_| {
         let file = rustix::fs::open(&new, OFlags::TMPFILE | OFlags::RDWR, Mode::RWXU).unwrap();
         File::from(file).write_all(b"some bytes").unwrap();
     });
@@ -149,10 +151,10 @@ fn calls_cost_what_the_page_says() {
     }
     // The first changes of a series wait for the log.
     (0..20).for_each(|number| drop(File::create(existing(0, format!("first{number}"))).unwrap()));
-    measure_journaled(&cluster, "create in an existing directory, in a series", |number| {
+    measure(&cluster, "create in an existing directory, in a series", |number| {
         File::create(existing(0, format!("g{number}"))).unwrap();
     });
-    measure_journaled(&cluster, "unlink in an existing directory, in a series", |number| {
+    measure(&cluster, "unlink in an existing directory, in a series", |number| {
         std::fs::remove_file(existing(0, format!("f{number}"))).unwrap();
     });
     let large = |mount, number: u32| cluster.mount(mount).join(format!("large/{number}"));
@@ -161,9 +163,7 @@ fn calls_cost_what_the_page_says() {
     let rename = |number| std::fs::rename(large(0, number), large(0, number + 5_000)).unwrap();
     // These load the pages, and get most files.
     (100..700).for_each(rename);
-    measure_journaled(&cluster, "rename among 5,000 files, in a long series", |number| {
-        rename(number as u32)
-    });
+    measure(&cluster, "rename among 5,000 files, in a long series", |number| rename(number as u32));
     // No mount gets this directory for itself, and no other mount has used it lately.
     std::fs::create_dir(cluster.mount(1).join("budgets")).unwrap();
     set_dirsync(&cluster.mount(1).join("budgets"));
@@ -254,12 +254,14 @@ fn calls_cost_what_the_page_says() {
         file.unlock().unwrap();
     };
     measure(&cluster, "flock, and its end", |number| lock(&open(&name(number))));
-    (0..CALLS).for_each(|_| lock(&file));
-    measure(&cluster, "the same, again and again on one file", |_| lock(&file));
     drop(file);
     measure(&cluster, "unlink", |number| std::fs::remove_file(name(number)).unwrap());
     measure(&cluster, "mkdir", |number| std::fs::create_dir(name(number)).unwrap());
     measure(&cluster, "rmdir", |number| std::fs::remove_dir(name(number)).unwrap());
+    // Late, because a timer gives the lease on the locks back.
+    let file = File::create_new(top.join("often")).unwrap();
+    (0..CALLS).for_each(|_| lock(&file));
+    measure(&cluster, "the same, again and again on one file", |_| lock(&file));
     // Last, because the other mount then has leases too.
     let file = File::create_new(top.join("locked")).unwrap();
     let holder = open(&cluster.mount(1).join("budgets/locked"));
@@ -275,12 +277,11 @@ fn calls_across_ministries_cost_what_the_page_says() {
         println!("skipped: the page is about mounts with default options");
         return;
     }
-    let cluster = Cluster::start();
+    let cluster = start(1);
     cluster.add_ministries(&["one", "two"]);
     let name = |folder: &str, number: usize| cluster.mount(0).join(format!("{folder}/f{number}"));
     (0..CALLS).for_each(|number| drop(File::create_new(name("one", number)).unwrap()));
-    let others = OTHER_COMMITS_PER_SECOND + FORGETS_PER_SECOND;
-    measure_beside(&cluster, "rename into another ministry", others, |number| {
+    measure(&cluster, "rename into another ministry", |number| {
         std::fs::rename(name("one", number), name("two", number)).unwrap();
     });
     assert_eq!(cluster.transactions(), CALLS as u64);
