@@ -68,8 +68,8 @@ async fn differences(view: &SnapshotView, me: &Caller) -> Result<(), FsError> {
     for SnapshotChange { before, after, removed, added, kept, hidden, .. } in
         changes.unwrap_or_default()
     {
-        let _: ([Option<Attributes>; 2], [Vec<Vec<u8>>; 3], u64) =
-            ([before, after], [removed, added, kept], hidden);
+        let _: ([Option<Attributes>; 2], u64) = ([before, after], hidden);
+        let _: [Vec<Vec<u8>>; 3] = [removed, added, kept];
     }
     Ok(())
 }
