@@ -95,6 +95,14 @@ pub(super) async fn block(
         if mutant!("outdated-copy-repairs-a-block")
             || replication.local.is_original(object, block, copy.clone()).await?
         {
+            // An old checksum confirms the copy of a member that has missed the last change.
+            let is_later = |(other, _): &&(NodeId, Bytes)| left(*other) > left(node);
+            if let Some(later) = unconfirmed.first().filter(is_later)
+                && has_last_change(of, later.0, block)
+            {
+                losses::announce(of, &[later.0]).await?;
+                return replace(replication, object, block, later.clone()).await;
+            }
             return replace(replication, object, block, (node, copy)).await;
         }
         if in_sync.contains(&node) { &mut current } else { &mut unconfirmed }.push((node, copy));
@@ -120,6 +128,26 @@ pub(super) async fn block(
     tracing::error!(inode = %object.inode, block, unconfirmed = current.len() + unconfirmed.len(),
         "no member has a good copy of a damaged block");
     Ok(Repair::Failed { unanswered })
+}
+
+/// Returns whether a block has changed while members were away, but not since this one has left.
+fn has_last_change(copies: Copies<'_>, node: NodeId, block: u64) -> bool {
+    let Copies { recovery, since, object } = copies;
+    let (Replication { view, changes, dirty, .. }, pg) = (&*recovery.replication, copies.pg());
+    let bytes = block * BLOCK_BYTES as u64..(block + 1) * BLOCK_BYTES as u64;
+    // Otherwise an earlier process of this master may have made changes without it.
+    let is_recorded = (recovery.departures)(pg, node) == Some(since)
+        || view
+            .map()
+            .pgs
+            .get(pg)
+            .and_then(|group| group.away.get(&node))
+            .is_some_and(|absence| absence.witnesses.contains(&view.me));
+    is_recorded
+        && view.in_sync_slaves(pg, since).is_empty()
+        && recovery.references(pg, since).contains(&node)
+        && !changes.is_missed_by_all(object, bytes.start)
+        && !dirty.within(changes, object, &bytes).is_empty()
 }
 
 /// Returns whether this master has no slave, and still hopes for the members that are down.

@@ -466,6 +466,14 @@ impl Changes {
         of_group.is_some_and(|group| group.missed.contains(object.inode, byte))
     }
 
+    /// The same for the changes that this process has made without a slave.
+    pub fn is_missed_by_all(&self, object: ObjectId, byte: u64) -> bool {
+        let is_given_up = self.has_given_up_of(object);
+        let inner = self.lock();
+        let of_group = inner.groups.get(&inner.pools.group_of(object));
+        is_given_up || of_group.is_some_and(|of| of.since_slave.1.contains(object.inode, byte))
+    }
+
     /// Calls `read` with the complete changes that members which are not in sync may lack.
     pub(super) fn with_missed<T>(&self, pg: PgId, read: impl FnOnce(&Missed) -> T) -> T {
         let inner = self.lock();

@@ -246,6 +246,22 @@ async fn an_old_checksum_of_a_lone_master_does_not_bring_an_old_block_back() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_member_that_has_left_last_beats_an_outdated_copy_that_fits_an_old_checksum() {
+    let mut bench = Bench::new().await;
+    let before = bench.disk(0).copy();
+    bench.stop(1).await;
+    bench.write(0, bytes(3, 9_000)).await;
+    // So the block is compared before that member is in sync again.
+    bench.cut_power(&[2]);
+    sleep(2 * REST).await;
+    bench.disk(0).put_back(&before, |path| path.ends_with(".sum"));
+    bench.launch(&[1, 2]);
+    sleep(REST).await;
+    bench.cluster.until_whole().await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
 /// Leaves a master without a record of what the others have missed. These are down.
 async fn restart_master_alone(bench: &mut Bench) {
     bench.stop(2).await;
