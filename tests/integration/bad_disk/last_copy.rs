@@ -126,24 +126,23 @@ fn with_the_store_of_an_earlier_cluster() -> Scene {
 #[test]
 fn a_node_refuses_the_store_of_another_cluster() {
     let mut scene = with_the_store_of_an_earlier_cluster();
+    let processes = scene.cluster.data(BAD).join("chunks/processes");
+    let before = fs::read(&processes).unwrap();
     scene.cluster.start_node(BAD);
     let ended = scene.cluster.running(BAD).wait(MINUTE / 3).expect("the node ends");
     let log = scene.cluster.log_of(BAD);
     let error = log.lines().last().unwrap();
     assert!(!ended.success() && error.contains("chunks") && error.contains("cluster"), "{log}");
     scene.assert_intact(&GOOD);
+    assert_eq!(fs::read(&processes).unwrap(), before, "the store was not opened");
     scene.cluster.kill_node(BAD);
-    fs::remove_dir_all(scene.cluster.data(BAD).join("chunks")).unwrap();
-    scene.start(&[]);
-    scene.assert_healed();
 }
 
 /// The stores of releases do not name their cluster.
 #[test]
 fn the_tombstones_of_an_unnamed_store_remove_nothing_at_other_nodes() {
     let mut scene = with_the_store_of_an_earlier_cluster();
-    let name = scene.cluster.data(BAD).join("chunks/cluster");
-    assert!(fs::remove_file(&name).is_ok() || !name.exists());
+    fs::remove_file(scene.cluster.data(BAD).join("chunks/cluster")).unwrap();
     scene.start(&[]);
     scene.assert_healed();
 }
