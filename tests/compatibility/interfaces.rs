@@ -167,7 +167,10 @@ fn documents(cluster: &Cluster) -> Lines {
         // The exit code of `doctor` depends on the machine.
         let ended =
             cluster.ctl(&["--json", "--timeout", "60s"]).args(words).dir(cluster.top()).run();
-        let document: Value = ended.out.parse().unwrap_or_else(|_| panic!("{ended}"));
+        // A recorder prints a line for each batch, and their number depends on time.
+        let last = ended.out.lines().last().filter(|_| command == "audit record");
+        let document: Value =
+            last.unwrap_or(&ended.out).parse().unwrap_or_else(|_| panic!("{ended}"));
         lines.extend(fields(command, &document));
         document
     };
