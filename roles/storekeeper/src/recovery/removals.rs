@@ -2,6 +2,8 @@
 //!
 //! One tombstone proves nothing: the store may be that of another cluster, which had the same inode numbers.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use ministry_types::ObjectId;
 use ministry_types::stores::Replica;
@@ -14,13 +16,12 @@ use crate::disk::proof::{Proof, Registered};
 /// Returns the proof of the removal. `None`: the file exists, and the members have dropped their false tombstones.
 pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> {
     let Copies { recovery, since, object } = copies;
-    let mut nodes = recovery.replication.groups.slaves_for_levelling(copies.pg(), since);
-    nodes.push(copies.me());
-    // A member that does not answer only leaves the question to the ministry.
-    let asked = nodes.iter().map(async |node| {
-        matches!(copies.examine(*node).await, Ok(Some(Replica::Purged))).then_some(*node)
-    });
-    let holders = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+    let mut nodes = BTreeSet::from([copies.me()]);
+    nodes.extend(recovery.replication.groups.slaves_for_levelling(copies.pg(), since));
+    nodes.extend(recovery.references(copies.pg(), since));
+    let found = join_all(nodes.iter().map(async |node| (*node, copies.examine(*node).await))).await;
+    let holders = found.iter().filter(|(_, copy)| matches!(copy, Ok(Some(Replica::Purged))));
+    let holders = Vec::from_iter(holders.map(|(node, _)| *node));
     if let Some(proof) = Proof::of_members(object, holders.iter().copied()) {
         return Ok(Some(proof));
     }
@@ -30,6 +31,8 @@ pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> 
     if logged == Registered::Removed {
         return Ok(Proof::of_removal(object, 0, &logged));
     }
+    // A member that has not answered may have the second tombstone.
+    found.into_iter().try_for_each(|(_, copy)| copy.map(drop))?;
     let Some(&node) = holders.first() else {
         return Err(Failure::Failed("a member that has left has a false tombstone".to_owned()));
     };
