@@ -172,6 +172,11 @@ fn overwrites_leave_the_reserve_of_btrfs_at_the_master_alone() {
     overwrites_leave_the_reserve(|is_master| is_master);
 }
 
+#[test]
+fn overwrites_leave_the_reserve_of_btrfs_at_the_slaves_alone() {
+    overwrites_leave_the_reserve(|is_master| !is_master);
+}
+
 /// Lets `syncfs` succeed without any effect, in this thread only.
 fn make_syncfs_lie() {
     let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };

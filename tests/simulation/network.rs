@@ -374,10 +374,16 @@ impl Hub {
 
     fn deliver(&mut self, now: u64) {
         self.now = now;
-        let has_work = |end: &End| {
-            end.gone_since.is_some() || end.coming.front().is_some_and(|first| first.due <= now)
+        let has_work = |end: &End, other: &End| {
+            let ends_now = |since| match other.gone_since {
+                Some(_) => end.coming.is_empty() && other.coming.is_empty(),
+                None => now - since > SILENCE_MAX && other.failed.is_none(),
+            };
+            end.gone_since.is_some_and(ends_now)
+                || end.coming.front().is_some_and(|first| first.due <= now)
         };
-        let busy = self.connections.iter().filter(|(_, ends)| ends.iter().any(has_work));
+        let all = self.connections.iter();
+        let busy = all.filter(|(_, [one, other])| has_work(one, other) || has_work(other, one));
         let ids: Vec<u64> = busy.map(|(id, _)| *id).collect();
         for id in ids {
             for to in 0..2 {

@@ -406,6 +406,10 @@ async fn a_member_without_room_refuses_the_write() {
     cluster.disks[&cluster.members(0)[2]].set_capacity(Some(100_000));
     let full = client.write(inode, 0, bytes(2, 1 << 20), CHUNK, &[], soon()).await;
     assert_eq!(full, Err(DataFailure::NoSpace));
+    // It is asked first now, so the others make no further write that it must get by a repair.
+    let again = client.write(inode, 0, bytes(3, 1 << 20), CHUNK, &[], soon()).await;
+    assert_eq!(again, Err(DataFailure::NoSpace));
+    assert!(cluster.replicas(0, inode, 100)[0] != bytes(3, 1 << 20)[..100]);
     cluster.disks[&cluster.members(0)[2]].set_capacity(None);
     client.write(inode, 0, bytes(2, 1 << 20), CHUNK, &[], soon()).await.unwrap();
     let replicas = cluster.replicas(0, inode, 1 << 20);

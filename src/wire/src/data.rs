@@ -350,6 +350,15 @@ pub enum DataAction {
     ClosedBy,
     /// An action for snapshots.
     Snapshot(SnapshotAction),
+    /// From a master: asks in which of these bytes a returning member may differ without any damage. The reply is like that to
+    /// [`DataAction::Dirty`].
+    Missed {
+        /// The bytes.
+        bytes: Range<u64>,
+        /// For a member that has been in sync ever since, the epoch in which the other one has left. `None`: the returning
+        /// member itself is asked what it was writing, or has lost.
+        left: Option<Epoch>,
+    },
 }
 
 /// The data requests for snapshots.
@@ -602,6 +611,7 @@ impl DataAction {
             DataAction::Vouch { .. } => "vouch",
             DataAction::Examine => "examine",
             DataAction::Dirty(_) => "dirty",
+            DataAction::Missed { .. } => "missed",
             DataAction::ClosedBy => "closed_by",
             DataAction::Mend(_) => "mend",
             DataAction::Complete => "complete",
@@ -613,7 +623,9 @@ impl DataAction {
     /// Returns the first wire version that has the action.
     pub fn wire_version(&self) -> u32 {
         match self {
-            DataAction::Mend(Mend::ForgetRemovals) => WIRE_VERSION_OF_LEVEL_4,
+            DataAction::Mend(Mend::ForgetRemovals) | DataAction::Missed { .. } => {
+                WIRE_VERSION_OF_LEVEL_4
+            }
             DataAction::Examine
             | DataAction::Dirty(_)
             | DataAction::ClosedBy
@@ -652,6 +664,7 @@ impl DataAction {
             | DataAction::Vouch { .. }
             | DataAction::Examine
             | DataAction::Dirty(_)
+            | DataAction::Missed { .. }
             | DataAction::ClosedBy
             | DataAction::Complete
             | DataAction::Witness { .. }

@@ -53,6 +53,7 @@ impl DataRequest {
             | DataAction::Spoil { .. }
             | DataAction::Examine
             | DataAction::Dirty(_)
+            | DataAction::Missed { .. }
             | DataAction::ClosedBy
             | DataAction::Mend(_)
             | DataAction::Complete

@@ -258,6 +258,7 @@ impl Local {
             DataAction::Read { .. }
             | DataAction::Examine
             | DataAction::Dirty(_)
+            | DataAction::Missed { .. }
             | DataAction::ClosedBy
             | DataAction::Complete
             | DataAction::Witness { .. }

@@ -9,11 +9,11 @@ use super::copies::Copies;
 use super::failure::Failure;
 use super::levelling::Levelling;
 use super::purpose::Purpose;
-use super::{Recovery, disputes};
+use super::{Recovery, disputes, records};
 use crate::disk::proof::Proof;
 
 /// Returns the proof that the members agree on these bytes. `None`: the master's copy was wrong and is repaired, so what the
-/// caller has read from it does not count. Fails while they differ without a majority.
+/// caller has read from it does not count. Fails while they differ without a majority, or one has them only from the other.
 pub async fn prove(
     recovery: &Recovery,
     since: Epoch,
@@ -28,6 +28,12 @@ pub async fn prove(
     let (epoch, slaves) = (view.standing(pg).epoch, view.in_sync_slaves(pg, since));
     let proof = Proof::of_members(object, slaves.iter().copied().chain([view.me]));
     let proof = proof.ok_or_else(|| waiting("no second member is in sync"))?;
+    for node in recovery.expected(pg) {
+        let unconfirmed = records::unconfirmed(copies, node, &bytes).await;
+        if !unconfirmed.map_err(|failure| waiting(&failure.to_string()))?.is_empty() {
+            return Err(waiting(&format!("only node {} can confirm the blocks", node.short())));
+        }
+    }
     let levelling = Levelling::new(recovery, since, object, Purpose::Agreement, None);
     let voted = levelling.run(std::slice::from_ref(&bytes), || slaves.clone()).await;
     let found = levelling.into_findings();

@@ -25,6 +25,9 @@
 //! after step 1, or has come with a later change. If the truncate sequences of an object differ, the
 //! whole object is compared.
 //!
+//! Only one member returns on the word of a master without slaves. Each other one is then compared with both in the dirty
+//! regions, so that a difference is found while the records still tell whose copy counts ([`super::records`]).
+//!
 //! # Failure modes
 //!
 //! If the member fails, changes go on without it. The next attempt compares what was left, and what the member has
@@ -33,6 +36,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -67,6 +71,8 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(10);
 /// Pause while a member learns the newest cluster map.
 const MAP_PAUSE: Duration = Duration::from_millis(20);
+/// Time for which a member waits for another one that only has to sync its disk.
+const FIRST_SLAVE_AWAITED_FOR: Duration = Duration::from_secs(30);
 const NOT_NEEDED: &str = "it has failed, or this node is no longer master";
 
 /// Makes one attempt to bring a member up to date in each of these groups. None waits for the others.
@@ -88,9 +94,11 @@ pub(super) async fn bring_back(
         if let (Some(group), Some(process)) = (group, process) {
             let (since, objects, epoch) =
                 (group.master_since, map.pools.range(pg), Mutex::new(group.epoch));
-            copied = Return { recovery, node, process, pg, objects, since, epoch, progress }
-                .attempt()
-                .await;
+            let was_alone = AtomicBool::new(false);
+            copied =
+                Return { recovery, node, process, pg, objects, since, epoch, was_alone, progress }
+                    .attempt()
+                    .await;
         }
         replication.groups.end_return(pg, node);
         copied
@@ -161,6 +169,8 @@ struct Return<'a> {
     since: Epoch,
     /// The newest epoch in which the member was seen to get all changes.
     epoch: Mutex<Epoch>,
+    /// The master had no slave at some time, so nobody has confirmed its word.
+    was_alone: AtomicBool,
     progress: &'a Progress,
 }
 
@@ -186,6 +196,7 @@ impl Return<'_> {
         let Return { pg, node, process, .. } = *self;
         groups.join(pg, node, process);
         ranges.drained(self.objects).await;
+        self.note_if_alone();
         let resumed = changes.resume(pg, node, process, view.standing(pg));
         let knowledge = self.returner().knowledge().await.map_err(reason)?;
         let mut rest = match resumed {
@@ -198,9 +209,39 @@ impl Return<'_> {
         let result = self.complete(&mut rest, &knowledge).await;
         match result {
             Ok(_) => groups.offer(pg, node),
-            Err(_) => changes.suspend(pg, node, (process, *self.epoch.lock()), rest),
+            Err(_) => {
+                self.confirm_if_possible(&mut rest);
+                changes.suspend(pg, node, (process, *self.epoch.lock()), rest);
+            }
         }
         result
+    }
+
+    fn note_if_alone(&self) {
+        let has_slave = self.recovery.replication.view.standing(self.pg).has_slave;
+        self.was_alone.fetch_or(!has_slave, Ordering::Relaxed);
+    }
+
+    /// If the master was alone and has a slave now, adds the regions in which that one can differ from this member.
+    fn confirm_if_possible(&self, rest: &mut Missed) {
+        let Replication { view, dirty, changes, .. } = &*self.recovery.replication;
+        if view.standing(self.pg).has_slave && self.was_alone.swap(false, Ordering::Relaxed) {
+            rest.merge(dirty.regions(changes, self.pg));
+        }
+    }
+
+    /// Returns the files that must be compared again before the last step. `None`: another member is about to become the
+    /// first slave.
+    fn begin_flush(&self, waits_since: &mut Option<Instant>) -> Option<Vec<InodeId>> {
+        let Replication { groups, dirty, changes, .. } = &*self.recovery.replication;
+        let must_be_first = self.was_alone.load(Ordering::Relaxed)
+            && waits_since.is_none_or(|since| since.elapsed() < FIRST_SLAVE_AWAITED_FOR)
+            && (waits_since.is_some() || !dirty.regions(changes, self.pg).is_empty());
+        let refused = groups.flush(self.pg, self.node, must_be_first);
+        if refused.is_none() {
+            waits_since.get_or_insert_with(Instant::now);
+        }
+        refused
     }
 
     /// Returns whether the member has got all changes since this attempt began.
@@ -226,11 +267,12 @@ impl Return<'_> {
         for span in rest.spans() {
             self.progress.expect(self.list_here(span.clone(), usize::MAX).await?.len() as u64);
         }
-        let mut copied = 0;
+        let (mut copied, mut waits_since) = (0, None);
         loop {
             if !self.is_needed() {
                 return Err(NOT_NEEDED.to_owned());
             }
+            self.confirm_if_possible(rest);
             let files = rest.files(PAGE_OBJECTS);
             if let Some(span) = rest.spans().first().filter(|_| files.len() < PAGE_OBJECTS) {
                 let (end, found) = self.list(span.clone()).await?;
@@ -245,12 +287,13 @@ impl Return<'_> {
                 while let Some(more) = compared.next().await {
                     copied += more;
                 }
-            } else {
-                let refused = replication.groups.flush(self.pg, self.node);
+            } else if let Some(refused) = self.begin_flush(&mut waits_since) {
                 if refused.is_empty() {
                     break;
                 }
                 refused.into_iter().for_each(|inode| rest.add_bytes(inode, ALL_BYTES));
+            } else {
+                tokio::time::sleep(MAP_PAUSE).await;
             }
         }
         effects::share(replication, self.pg, self.since, &[self.node]).await;
@@ -307,6 +350,7 @@ impl Return<'_> {
         // Requests to a member that has failed end without an error.
         let mut done = 0;
         let reached = |end| {
+            self.note_if_alone();
             if self.is_needed() {
                 done = end;
             }

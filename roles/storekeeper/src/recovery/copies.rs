@@ -17,7 +17,7 @@ use ministry_wire::data::{
 
 use super::Recovery;
 use super::failure::Failure;
-use crate::disk::local::{ALL_BYTES, Digested};
+use crate::disk::local::Digested;
 use crate::disk::proof::{Proof, Registered};
 use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, deliver};
@@ -111,7 +111,7 @@ pub async fn answer_compare(
         && replication.local.examine(object).await?.sequence().is_none()
         && !mutant!("lost-object-counts-as-holes")
     {
-        replication.dirty.note_copy(object, ALL_BYTES);
+        replication.dirty.note_lack(object);
     }
     let changes = Arc::clone(&replication.changes);
     let record = move || changes.align(object, standing);
@@ -169,6 +169,12 @@ impl Copies<'_> {
 
     pub(super) fn pg(&self) -> PgId {
         self.recovery.replication.view.group_of(self.object)
+    }
+
+    /// Returns this node and its in-sync slaves.
+    pub(super) fn in_sync(&self) -> Vec<NodeId> {
+        let slaves = self.recovery.replication.view.in_sync_slaves(self.pg(), self.since);
+        std::iter::once(self.me()).chain(slaves).collect()
     }
 
     /// Returns whether a node is this one, or in sync.

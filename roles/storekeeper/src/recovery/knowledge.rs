@@ -1,11 +1,11 @@
 //! Finds out where a returning member may differ from its master, for [`super::catch_up`].
 //!
 //! Nobody confirms the blocks of a master without slaves, and two equal copies win each later vote. So the member that has
-//! left last returns first, and is the witness for the next.
+//! left last returns first, and is the witness for the next. If it returns later, it is compared in all dirty regions.
 //!
 //! # Failure modes
 //!
-//! If that member stays away, the master's word counts.
+//! While that member stays away, the master's word counts.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl Returner<'_> {
 
     async fn inquire(self) -> Result<Knowledge, DataError> {
         let Returner { recovery, since, pg, node } = self;
-        let replication @ Replication { view, local, changes, .. } = &*recovery.replication;
+        let replication @ Replication { view, local, changes, dirty, .. } = &*recovery.replication;
         let Some(theirs) = review::of(replication, since, pg, node).await? else {
             return Ok(Knowledge::Nothing);
         };
@@ -92,7 +92,13 @@ impl Returner<'_> {
             group.away.get(&node).is_some_and(|absence| absence.witnesses.contains(&view.me))
         });
         let left = (recovery.departures)(pg, node);
-        let (mut parts, objects) = (changes.missed(pg, left), view.range(pg));
+        // A slave that has returned since may have bytes on one disk's word, and this member can tell.
+        let is_alone = view.in_sync_slaves(pg, since).is_empty();
+        let may_differ = !is_alone && recovery.unwitnessed(pg).contains(&node);
+        let (mut parts, objects) = (changes.missed(pg, left.unwrap_or_default()), view.range(pg));
+        if may_differ {
+            parts.merge(dirty.regions(changes, pg));
+        }
         parts.add_regions(&theirs, objects);
         // If all members were restarted, this node's own data may differ too, until it has been in sync with the member.
         let were_equal = left.is_some_and(|left| recovery.tenures.began_before(pg, left))

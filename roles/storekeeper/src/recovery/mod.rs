@@ -11,6 +11,7 @@
 //!  destruction: the orders that need a proof
 //!  removals, sequences, stand_ins, agreement: look for that proof, and do without one otherwise
 //!  knowledge, review: find out where a member that has left may differ
+//!  records: finds out whose copy of some bytes counts
 //!  disputes, recount: refuse to read what differs without a majority
 //!  losses: lets `fsync` fail if a repair may lose unsynced writes
 //!  on_demand: repairs and refills what a request needs
@@ -34,6 +35,7 @@ pub mod on_demand;
 mod pacing;
 pub mod presence;
 mod purpose;
+pub mod records;
 pub mod recount;
 mod refill;
 mod removals;
@@ -133,6 +135,15 @@ impl Recovery {
         let map = self.replication.view.map();
         let away = map.pgs.get(pg).into_iter().flat_map(|group| &group.away);
         away.filter(|(_, absence)| absence.witnesses.len() < 2).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns those of them that are not declared lost.
+    fn expected(&self, pg: PgId) -> Vec<NodeId> {
+        let (map, mut nodes) = (self.replication.view.map(), self.unwitnessed(pg));
+        nodes.retain(|node| {
+            map.nodes.get(node).is_some_and(|of| of.condition != NodeCondition::Revoked)
+        });
+        nodes
     }
 
     /// Returns those of them that are asked for an object which the master and its references lack ([`stand_ins`]): the ones

@@ -49,7 +49,7 @@ pub(super) async fn block(
     }
     let (replication, Copies { since, object, .. }) = (&*of.recovery.replication, of);
     let (view, offset) = (&replication.view, block * BLOCK_BYTES as u64);
-    let (map, pg) = (view.map(), view.group_of(object));
+    let (map, pg, bytes) = (view.map(), view.group_of(object), offset..offset + BLOCK_BYTES as u64);
     let in_sync = view.in_sync_slaves(pg, since);
     let others = Vec::from_iter(map.pgs.get(pg).into_iter().flat_map(PlacementGroup::slaves));
     let is_alive = |node: &&NodeId| {
@@ -68,7 +68,7 @@ pub(super) async fn block(
         // The checksum may be the part that is outdated. So a member that has the last change is awaited.
         if unanswered.is_some_and(|later| left(later) > left(node))
             && may_wait(of)
-            && replication.changes.is_missed(object, offset)
+            && !replication.dirty.within(&replication.changes, object, &bytes).is_empty()
             && !mutant!("old-checksum-confirms-an-old-block")
         {
             break;
@@ -143,10 +143,11 @@ fn has_last_change(copies: Copies<'_>, node: NodeId, block: u64) -> bool {
             .get(pg)
             .and_then(|group| group.away.get(&node))
             .is_some_and(|absence| absence.witnesses.contains(&view.me));
+    let is_unchanged = |left| dirty.since(changes, left, None, object, &bytes).is_empty();
     is_recorded
         && view.in_sync_slaves(pg, since).is_empty()
         && recovery.references(pg, since).contains(&node)
-        && !changes.is_missed_by_all(object, bytes.start)
+        && (recovery.departures)(pg, node).is_some_and(is_unchanged)
         && !dirty.within(changes, object, &bytes).is_empty()
 }
 

@@ -9,7 +9,6 @@
 //! object, and the return of the stand-in, wait until that member is back or declared lost.
 
 use ministry_types::NodeId;
-use ministry_types::government::NodeCondition;
 use ministry_types::stores::Replica;
 
 use super::copies::Copies;
@@ -61,13 +60,9 @@ pub(super) async fn offered(copies: Copies<'_>, asked: &[NodeId]) -> Result<Offe
 
 /// Returns the members that are down or were not asked, and may have a copy that no two members can deny.
 pub(super) fn unheard(copies: Copies<'_>, asked: &[NodeId]) -> Vec<NodeId> {
-    let (recovery, map) = (copies.recovery, copies.recovery.replication.view.map());
-    let stand_ins = recovery.stand_ins(copies.pg(), copies.since);
-    let may_return = |node: &NodeId| {
-        map.nodes.get(node).is_some_and(|of| of.condition != NodeCondition::Revoked)
-    };
-    let mut nodes = recovery.unwitnessed(copies.pg());
-    nodes.retain(|node| may_return(node) && !asked.contains(node) && !stand_ins.contains(node));
+    let stand_ins = copies.recovery.stand_ins(copies.pg(), copies.since);
+    let mut nodes = copies.recovery.expected(copies.pg());
+    nodes.retain(|node| !asked.contains(node) && !stand_ins.contains(node));
     nodes
 }
 

@@ -8,7 +8,7 @@
 //! A damaged block of the master is repaired from another member first. If none has a good copy, a member that is not in
 //! sync gets a damaged block too, unless a member that is down is still awaited. So it can return, and its outdated block
 //! is not served. The same holds where the in-sync members differ without a majority: a copy would make one. A member
-//! that has missed nothing there keeps its block, and decides the next vote.
+//! that has missed nothing there keeps its block, which counts in the next vote.
 //!
 //! If an in-sync member has no space for a block that is a hole there, nobody was told that the block was written. It becomes
 //! a hole at all members.
@@ -23,12 +23,13 @@ use bytes::Bytes;
 use futures::future::join_all;
 use ministry_storage::{DAMAGED_DIGEST, Digest, HOLE_DIGEST};
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::{NodeId, mutant};
+use ministry_types::{Epoch, NodeId, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Mend};
 use tokio::time::Instant;
 
 use super::copies::{Ballot, Copies, digests_in};
 use super::failure::Failure;
+use super::majority::reads_same;
 use super::purpose::{Gap, Purpose};
 use super::repair::{self, Repair};
 use super::walk::earlier;
@@ -36,6 +37,7 @@ use super::{destruction, removals};
 use crate::disk::local::{Blocks, Local, NO_CHECKSUM};
 use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, deliver};
+use patch::Overlap;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Runs of blocks in one region that are copied at the same time.
@@ -118,18 +120,41 @@ impl Transfer<'_> {
         }
     }
 
-    /// Spoils the blocks of a returning member for which the master has no right copy.
-    async fn spoil(&self, node: NodeId, damaged: &[u64], disputed: &[u64]) -> Result<(), Failure> {
-        let Replication { local, changes, .. } = &*self.copies.recovery.replication;
-        let is_known = matches!(self.purpose, Purpose::CatchUp(Gap::Recorded));
-        let dirty = if disputed.is_empty() { Vec::new() } else { self.dirty(node).await? };
+    /// Spoils the blocks of a returning member for which the master has no right copy, as far as they may be outdated.
+    async fn spoil(
+        &self,
+        (node, was_aligned): (NodeId, bool),
+        theirs: &[Digest],
+        damaged: &[u64],
+        disputed: &[u64],
+    ) -> Result<(), Failure> {
+        if damaged.is_empty() {
+            return Ok(());
+        }
+        let Replication { local, changes, dirty: own_dirty, .. } =
+            &*self.copies.recovery.replication;
+        let outdated = self.outdated(node).await?;
+        let (mut dirty, mut ballots) = (Vec::new(), Vec::new());
+        if !disputed.is_empty() {
+            dirty = match self.purpose {
+                // The member has each synced write from before this master's record.
+                Purpose::CatchUp(Gap::Recorded) if !was_aligned => {
+                    own_dirty.since(changes, Epoch::default(), None, self.copies.object, self.bytes)
+                }
+                _ => self.dirty(node).await?,
+            };
+            ballots = self.copies.ballots(&self.copies.in_sync(), self.bytes).await?;
+        }
         // Also where the member's block is damaged: its checksum could confirm an outdated copy.
         for block in damaged {
+            let at = (block - self.bytes.start / BLOCK) as usize;
+            let own = theirs.get(at).copied().unwrap_or(DAMAGED_DIGEST);
+            let is_current = own != DAMAGED_DIGEST
+                && matches!(Overlap::of(block * BLOCK, &outdated), Overlap::None);
+            // An equal block decides the next vote, and may have come from that member before this one left.
+            let decides = ballots.iter().any(|ballot| reads_same(ballot.digests[at], own));
             let checksum = match disputed.contains(block) {
-                // Its block is current, and will decide the next vote.
-                true if is_known && !changes.is_missed(self.copies.object, block * BLOCK) => {
-                    continue;
-                }
+                _ if is_current && !decides => continue,
                 true if self.bring_up_to_date(node, block * BLOCK, &dirty).await? => continue,
                 true => NO_CHECKSUM,
                 false => {
@@ -152,7 +177,7 @@ impl Transfer<'_> {
         if !is_missing || is_disputed || !self.purpose.is_catch_up() {
             return Ok(None);
         }
-        if matches!(check, Check::Alone) && !self.are_holes_outdated(bytes.start..end).await? {
+        if !self.may_fill(bytes.start..end, check).await? {
             return Ok(None);
         }
         let _room =
@@ -260,7 +285,8 @@ impl Transfer<'_> {
             let (theirs, tied) = digests_in(&payload);
             let theirs = &theirs[..];
             if self.purpose.is_catch_up() && !mutant!("outdated-block-is-not-spoiled") {
-                self.spoil(*node, &damaged(bytes, &mine.digests), disputed).await?;
+                self.spoil((*node, was_aligned), theirs, &damaged(bytes, &mine.digests), disputed)
+                    .await?;
             }
             let is_interrupted = matches!(self.purpose, Purpose::Interrupted { .. });
             if is_interrupted
@@ -277,8 +303,8 @@ impl Transfer<'_> {
                 async move { (start, theirs, self.restore(*node, part, is_hole, theirs).await) }
             };
             let mut wanted = self.patch_edges(*node, &mine.digests, theirs).await?;
-            if matches!(check, Check::Alone) && !mutant!("lone-master-overwrites-clean-regions") {
-                self.spare(*node, &mut wanted, theirs).await?;
+            if self.purpose.is_catch_up() && !mutant!("lone-master-overwrites-clean-regions") {
+                self.spare(*node, check, &mut wanted, theirs).await?;
             }
             // The master's word must not end a dispute.
             for (_, digest) in wanted

@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ministry_storage::chunk_store::RegionList;
-use ministry_types::{ObjectId, PgId, UncertainRegions, mutant};
+use ministry_types::{Epoch, ObjectId, PgId, UncertainRegions, mutant};
 use parking_lot::Mutex;
 
 use super::missed::Missed;
 use super::unfinished::Changes;
 use super::view::ClusterView;
-use crate::disk::local::{ALL_INODES, Local};
+use crate::disk::local::{ALL_BYTES, ALL_INODES, Local};
 
 /// With more ranges, no list is stored. It is written again every few seconds, with 64 bytes for each.
 const STORED_MAX: usize = 1 << 14;
@@ -37,6 +37,8 @@ pub struct DirtyRegions {
     inherited: Option<UncertainRegions>,
     /// The part of each group in that, and what masters have copied here.
     groups: Mutex<BTreeMap<PgId, Missed>>,
+    /// The objects of which this process had no usable copy when it returned to their group.
+    lacked: Mutex<BTreeMap<PgId, Missed>>,
 }
 
 impl DirtyRegions {
@@ -52,7 +54,7 @@ impl DirtyRegions {
                 regions.inodes.extend(recent.inodes);
             }
         }
-        DirtyRegions { view, inherited, groups: Mutex::default() }
+        DirtyRegions { view, inherited, groups: Mutex::default(), lacked: Mutex::default() }
     }
 
     fn with_group<T>(&self, pg: PgId, work: impl FnOnce(&mut Missed) -> T) -> T {
@@ -72,8 +74,11 @@ impl DirtyRegions {
         // Locked first, so that an older map removes no newer record.
         let mut groups = self.groups.lock();
         for (pg, group) in self.view.map().pgs.iter() {
-            if group.is_whole() && group.in_sync.get(&self.view.me) == Some(&self.view.incarnation)
-            {
+            let is_in_sync = group.in_sync.get(&self.view.me) == Some(&self.view.incarnation);
+            if is_in_sync {
+                self.lacked.lock().remove(&pg);
+            }
+            if group.is_whole() && is_in_sync {
                 groups.insert(pg, Missed::default());
             } else if !group.members.contains(&self.view.me) {
                 // A new member does not know what was removed before it came.
@@ -90,6 +95,13 @@ impl DirtyRegions {
         }
     }
 
+    /// Records that a master begins to copy an object of which this node has nothing.
+    pub fn note_lack(&self, object: ObjectId) {
+        self.note_copy(object, ALL_BYTES);
+        let mut lacked = self.lacked.lock();
+        lacked.entry(self.view.group_of(object)).or_default().add_bytes(object.inode, ALL_BYTES);
+    }
+
     /// Returns those of these bytes that may have changed.
     pub fn within(
         &self,
@@ -97,21 +109,54 @@ impl DirtyRegions {
         object: ObjectId,
         bytes: &Range<u64>,
     ) -> Vec<Range<u64>> {
+        let mut ranges = self.since(changes, Epoch::default(), None, object, bytes);
         let pg = self.view.group_of(object);
-        let within = |parts: &Missed| parts.within(object.inode, bytes);
-        // First, because an unfinished change can become a missed one meanwhile.
-        let mut ranges = within(&self.unfinished(changes, pg));
-        ranges.extend(changes.with_missed(pg, within));
-        ranges.extend(self.with_group(pg, |parts| within(parts)));
-        if ranges.len() > ANSWERED_MAX { vec![bytes.clone()] } else { ranges }
+        ranges.extend(self.with_group(pg, |parts| parts.within(object.inode, bytes)));
+        bounded(ranges, bytes)
     }
 
-    fn unfinished(&self, changes: &Changes, pg: PgId) -> Missed {
-        let mut parts = Missed::default();
-        for (object, bytes) in changes.doubts(pg, self.view.standing(pg)) {
-            parts.add_exactly(object.inode, bytes);
+    /// Returns those of these bytes that this process may have changed from an epoch on, or that are in `also`.
+    pub fn since(
+        &self,
+        changes: &Changes,
+        left: Epoch,
+        also: Option<&UncertainRegions>,
+        object: ObjectId,
+        bytes: &Range<u64>,
+    ) -> Vec<Range<u64>> {
+        let pg = self.view.group_of(object);
+        // First, because an unfinished change can become a missed one meanwhile.
+        let mut unsettled = changes.unsettled(pg, self.view.standing(pg));
+        also.into_iter().for_each(|regions| unsettled.add_regions(regions, self.view.range(pg)));
+        let mut ranges = unsettled.within(object.inode, bytes);
+        changes.with_missed(pg, left, |parts| ranges.extend(parts.within(object.inode, bytes)));
+        bounded(ranges, bytes)
+    }
+
+    /// Returns those of these bytes in which this returning process may differ, although it has missed no change there. `start`:
+    /// where it could differ at its start.
+    pub fn doubtful(
+        &self,
+        changes: &Changes,
+        start: &UncertainRegions,
+        object: ObjectId,
+        bytes: &Range<u64>,
+    ) -> Vec<Range<u64>> {
+        let lacked = self.lacked.lock();
+        if lacked.get(&self.view.group_of(object)).is_some_and(|of| of.contains_file(object.inode))
+        {
+            return vec![bytes.clone()];
         }
-        parts
+        drop(lacked);
+        self.since(changes, Epoch(u64::MAX), Some(start), object, bytes)
+    }
+
+    /// Returns the regions of a group that have a dirty byte.
+    pub fn regions(&self, changes: &Changes, pg: PgId) -> Missed {
+        let mut all = changes.unsettled(pg, self.view.standing(pg));
+        changes.with_missed(pg, Epoch::default(), |parts| all.merge(parts.clone()));
+        all.merge(self.with_group(pg, |parts| parts.clone()));
+        all.widened()
     }
 
     /// Returns what earlier processes have changed. `None`: anything.
@@ -126,11 +171,21 @@ impl DirtyRegions {
         for (pg, _) in map.pgs.iter().filter(|(_, group)| group.members.contains(&self.view.me)) {
             let shard = map.pools.range(pg).shard;
             if is_last {
-                self.unfinished(changes, pg).append_to(&mut list, shard, STORED_MAX)?;
+                changes
+                    .unsettled(pg, self.view.standing(pg))
+                    .append_to(&mut list, shard, STORED_MAX)?;
             }
             self.with_group(pg, |parts| parts.append_to(&mut list, shard, STORED_MAX))?;
-            changes.with_missed(pg, |parts| parts.append_to(&mut list, shard, STORED_MAX))?;
+            let mut fits = Some(());
+            changes.with_missed(pg, Epoch::default(), |parts| {
+                fits = fits.and_then(|()| parts.append_to(&mut list, shard, STORED_MAX));
+            });
+            fits?;
         }
         Some(list)
     }
+}
+
+fn bounded(ranges: Vec<Range<u64>>, bytes: &Range<u64>) -> Vec<Range<u64>> {
+    if ranges.len() > ANSWERED_MAX { vec![bytes.clone()] } else { ranges }
 }

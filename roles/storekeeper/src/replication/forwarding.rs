@@ -55,6 +55,8 @@ struct Backlog {
     room: Arc<Semaphore>,
     /// Number of changes whose last attempt got no reply.
     unanswered: AtomicUsize,
+    /// The member has had no space for the last write.
+    is_full: AtomicBool,
 }
 
 /// A change's share of a member's backlog, held until the member has the change.
@@ -118,7 +120,8 @@ impl Backlogs {
         let mut members = self.members.lock();
         let backlog = members.entry(node).or_insert_with(|| {
             let room = Arc::new(Semaphore::new(BACKLOG_BYTES_MAX));
-            Arc::new(Backlog { room, unanswered: AtomicUsize::new(0) })
+            let (unanswered, is_full) = Default::default();
+            Arc::new(Backlog { room, unanswered, is_full })
         });
         Arc::clone(backlog)
     }
@@ -138,6 +141,11 @@ impl Share {
 
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    /// Returns whether the member has had no space for the last write.
+    pub fn is_full(&self) -> bool {
+        self.backlog.is_full.load(Ordering::Relaxed)
     }
 
     /// Records whether the last attempt got a reply.
@@ -361,7 +369,11 @@ pub async fn forward(
             },
         );
     };
-    let delivered = deliver(delivery, request, payload, note).await?;
+    let delivered = deliver(delivery, request, payload, note).await;
+    if !payload.is_empty() && matches!(delivered, Ok(Some(_)) | Err(DataError::NoSpace)) {
+        share.backlog.is_full.store(delivered.is_err(), Ordering::Relaxed);
+    }
+    let delivered = delivered?;
     share.answered(true);
     missing.done(node);
     Ok(delivered.map(|(outcome, _)| outcome))

@@ -147,16 +147,20 @@ impl Groups {
     }
 
     /// The member has all data of the group. From now on, it gets the syncs too. Returns the files
-    /// that must be compared again before that.
-    pub fn flush(&self, pg: PgId, node: NodeId) -> Vec<InodeId> {
+    /// that must be compared again before that. `None`: it must be the first slave, and another member is ahead of it.
+    pub fn flush(&self, pg: PgId, node: NodeId, must_be_first: bool) -> Option<Vec<InodeId>> {
         self.change(|state| {
+            if must_be_first && (state.has_levelled_member(pg) || self.view.standing(pg).has_slave)
+            {
+                return None;
+            }
             let refused =
                 state.refused.extract_if(.., |(group, of, _)| (*group, *of) == (pg, node));
             let refused: Vec<InodeId> = refused.map(|(_, _, inode)| inode).collect();
             if refused.is_empty() {
                 state.advance(pg, node, Stage::Levelling, Stage::Flushing);
             }
-            refused
+            Some(refused)
         })
     }
 
@@ -172,10 +176,7 @@ impl Groups {
 
     /// Returns whether a returning member is equal to this master, and will soon be in sync.
     pub fn has_levelled_member(&self, pg: PgId) -> bool {
-        self.state
-            .lock()
-            .joining(pg)
-            .any(|(_, stage)| matches!(stage, Stage::Flushing | Stage::Offered))
+        self.state.lock().has_levelled_member(pg)
     }
 
     /// Returns the process of a member that is being brought up to date.
@@ -482,6 +483,10 @@ impl Groups {
 }
 
 impl State {
+    fn has_levelled_member(&self, pg: PgId) -> bool {
+        self.joining(pg).any(|(_, stage)| matches!(stage, Stage::Flushing | Stage::Offered))
+    }
+
     /// Does nothing if the member has failed in the meantime.
     fn advance(&mut self, pg: PgId, node: NodeId, from: Stage, to: Stage) {
         let joining = self.joining.get_mut(&(pg, node));

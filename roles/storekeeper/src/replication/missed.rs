@@ -42,11 +42,15 @@ impl Missed {
         if mutant!("absent-member-is-not-compared") {
             return;
         }
-        let start = change.start / REGION_BYTES * REGION_BYTES;
-        let end = change.end.div_ceil(REGION_BYTES).saturating_mul(REGION_BYTES);
+        self.add_around(change.inode, change.start..change.end);
+    }
+
+    fn add_around(&mut self, inode: InodeId, bytes: Range<u64>) {
+        let start = bytes.start / REGION_BYTES * REGION_BYTES;
+        let end = bytes.end.div_ceil(REGION_BYTES).saturating_mul(REGION_BYTES);
         self.add_bytes(
-            change.inode,
-            if change.start == change.end { ALL_BYTES } else { start..end },
+            inode,
+            if bytes.is_empty() { ALL_BYTES } else { start..end.min(ALL_BYTES.end) },
         );
     }
 
@@ -94,7 +98,7 @@ impl Missed {
         }
     }
 
-    pub(super) fn merge(&mut self, other: Missed) {
+    pub fn merge(&mut self, other: Missed) {
         for ((inode, start), end) in other.ranges {
             self.add_bytes(inode, start..end);
         }
@@ -127,16 +131,13 @@ impl Missed {
         files
     }
 
-    /// Returns whether a byte of a file must be compared.
-    pub(super) fn contains(&self, inode: InodeId, byte: u64) -> bool {
-        let before = self.ranges.range((inode, 0)..=(inode, byte)).next_back();
-        before.is_some_and(|(_, end)| byte < *end)
-            || self.spans.iter().any(|span| span.contains(&inode.0))
-    }
-
-    /// Adds exactly the bytes of a change. One without bytes adds the whole file.
-    pub(super) fn add_exactly(&mut self, inode: InodeId, bytes: Range<u64>) {
-        self.add_bytes(inode, if bytes.is_empty() { ALL_BYTES } else { bytes });
+    /// Returns the whole regions that these parts touch.
+    pub(super) fn widened(self) -> Missed {
+        let mut wide = Missed { spans: self.spans, ..Missed::default() };
+        self.ranges
+            .into_iter()
+            .for_each(|((inode, start), end)| wide.add_around(inode, start..end));
+        wide
     }
 
     /// Returns the parts of a file within these bytes.

@@ -5,7 +5,7 @@
 //! | [`view`], [`groups`], [`progress`] | which members are in sync, and which are on their way |
 //! | [`range_locks`] | the order of requests for the same bytes |
 //! | [`forwarding`], [`syncs`] | how changes and syncs reach the other members |
-//! | [`unfinished`], [`missed`] | changes that not all members have |
+//! | [`unfinished`], [`missed`], [`history`] | changes that not all members have |
 //! | [`dirty`] | what has changed here since all members were in sync |
 //! | [`effects`] | changes that must not be applied again |
 //! | [`announcements`] | how far the store has come, and which changes are complete |
@@ -17,6 +17,7 @@ pub mod dirty;
 pub mod effects;
 pub mod forwarding;
 pub mod groups;
+mod history;
 pub mod loans;
 pub mod missed;
 pub mod progress;

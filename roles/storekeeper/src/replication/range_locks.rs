@@ -252,6 +252,7 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         | DataAction::Remember
         | DataAction::Complete
         | DataAction::Dirty(_)
+        | DataAction::Missed { .. }
         | DataAction::ClosedBy
         | DataAction::Witness { .. }
         | DataAction::Fetch { .. }

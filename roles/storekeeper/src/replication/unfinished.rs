@@ -14,7 +14,7 @@
 //! A change that ended before all members had it (a disk was full) stays unfinished until its master
 //! has levelled it. Until then, the members keep the records of all later changes in the group.
 //!
-//! A complete change that not all members have is added to [`Missed`]. A process that is not in sync
+//! A complete change that not all members have is added to the [`History`]. A process that is not in sync
 //! removes no records of earlier masters, because nobody has levelled it: they tell its next master
 //! what to compare ([`Changes::doubts`]).
 //!
@@ -32,6 +32,7 @@ use ministry_wire::data::{DataAction, DataRequest, Forwarded, SnapshotAction, Un
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::history::{History, changed_bytes};
 use super::missed::Missed;
 use super::range_locks::claim;
 use super::view::Standing;
@@ -115,11 +116,7 @@ struct OfGroup {
     /// The group, as seen with the newest change.
     standing: Standing,
     /// What members lack that are not in sync.
-    missed: Missed,
-    /// The same to the byte, without what this master has only compared.
-    changed: Missed,
-    /// The last epoch in which the group was seen to have a slave, and the part of `missed` that came after it.
-    since_slave: (Epoch, Missed),
+    missed: History,
     /// For each member that this master has begun to compare.
     checkpoints: BTreeMap<NodeId, Checkpoint>,
     /// Files that got a truncate sequence from their master while this process was not in sync.
@@ -142,12 +139,8 @@ impl OfGroup {
         }
         self.standing = now;
         if now.is_whole {
-            self.missed = Missed::default();
-            self.changed = Missed::default();
+            self.missed = History::default();
             self.checkpoints.clear();
-        }
-        if now.has_slave {
-            self.since_slave = (now.epoch, Missed::default());
         }
         if now.is_in_sync {
             self.aligned.clear();
@@ -163,15 +156,12 @@ impl OfGroup {
 
     /// Records a change that members may lack.
     fn miss(&mut self, change: &Unfinished) {
-        self.changed.add_exactly(change.inode, change.start..change.end);
+        self.missed.add_bytes(self.standing.epoch, change);
         self.compare_later(change);
     }
 
     fn compare_later(&mut self, change: &Unfinished) {
-        self.missed.add(change);
-        if !self.standing.has_slave {
-            self.since_slave.1.add(change);
-        }
+        self.missed.add_regions(self.standing.epoch, change);
         if !mutant!("resumed-comparison-ignores-changes") {
             self.checkpoints.values_mut().for_each(|checkpoint| checkpoint.rest.add(change));
         }
@@ -352,21 +342,17 @@ impl Changes {
         Interrupted { changes, given_up }
     }
 
-    /// Returns what a member may lack that is not in sync. `left`: the epoch in which it has left, if that is known.
-    ///
-    /// The last slave does not get what only others lack. Nobody could confirm it, and it would replace a good copy.
-    pub fn missed(&self, pg: PgId, left: Option<Epoch>) -> Missed {
+    /// Returns what a member may lack that has left the in-sync set in this epoch.
+    pub fn missed(&self, pg: PgId, left: Epoch) -> Missed {
         let interrupted = self.interrupted(pg).changes;
         let mut inner = self.lock();
-        let OfGroup { missed, since_slave: (with_slave, recent), .. } =
-            inner.groups.entry(pg).or_default();
+        let of_group = inner.groups.entry(pg).or_default();
+        let mut missed = of_group.missed.regions(left);
         for change in &interrupted {
+            of_group.missed.add_regions(of_group.standing.epoch, change);
             missed.add(change);
-            recent.add(change);
         }
-        let was_last =
-            left > Some(*with_slave) && !mutant!("last-slave-gets-what-others-have-missed");
-        if was_last { recent.clone() } else { missed.clone() }
+        missed
     }
 
     /// Begins to record what a member misses from now on. Returns what is left to compare, if an earlier attempt can go on.
@@ -459,25 +445,34 @@ impl Changes {
         changes.filter(|change| change.inode == object.inode).cloned().collect()
     }
 
-    /// Returns whether a member that is not in sync may have missed a change of this byte.
-    pub fn is_missed(&self, object: ObjectId, byte: u64) -> bool {
-        let inner = self.lock();
-        let of_group = inner.groups.get(&inner.pools.group_of(object));
-        of_group.is_some_and(|group| group.missed.contains(object.inode, byte))
+    /// Records bytes that this master gives a member on its own word.
+    pub fn note_unconfirmed(&self, object: ObjectId, ranges: &[Range<u64>], standing: Standing) {
+        let mut inner = self.lock();
+        let pg = inner.pools.group_of(object);
+        let of_group = inner.groups.entry(pg).or_default();
+        of_group.see(standing);
+        ranges
+            .iter()
+            .for_each(|bytes| of_group.missed.add_unconfirmed(object.inode, bytes.clone()));
     }
 
-    /// The same for the changes that this process has made without a slave.
-    pub fn is_missed_by_all(&self, object: ObjectId, byte: u64) -> bool {
-        let is_given_up = self.has_given_up_of(object);
+    /// Calls `read` with the bytes of the complete changes that a member may lack which has left in this epoch.
+    pub(super) fn with_missed(&self, pg: PgId, left: Epoch, read: impl FnMut(&Missed)) {
         let inner = self.lock();
-        let of_group = inner.groups.get(&inner.pools.group_of(object));
-        is_given_up || of_group.is_some_and(|of| of.since_slave.1.contains(object.inode, byte))
+        inner.groups.get(&pg).into_iter().flat_map(|group| group.missed.bytes(left)).for_each(read);
     }
 
-    /// Calls `read` with the complete changes that members which are not in sync may lack.
-    pub(super) fn with_missed<T>(&self, pg: PgId, read: impl FnOnce(&Missed) -> T) -> T {
-        let inner = self.lock();
-        read(inner.groups.get(&pg).map_or(&Missed::default(), |group| &group.changed))
+    /// Returns the bytes of the changes that are not complete, and the files that got another truncate sequence.
+    pub(super) fn unsettled(&self, pg: PgId, standing: Standing) -> Missed {
+        let mut parts = Missed::default();
+        for change in &self.interrupted(pg).changes {
+            changed_bytes(change).into_iter().for_each(|of| parts.add_bytes(change.inode, of));
+        }
+        if let Some(of_group) = self.lock().groups.get_mut(&pg) {
+            of_group.see(standing);
+            of_group.aligned.iter().for_each(|inode| parts.add_bytes(*inode, ALL_BYTES));
+        }
+        parts
     }
 
     /// Returns whether any member may lack a change of the object that this process has made.
@@ -614,7 +609,7 @@ mod tests {
             let to = Incarnation(1);
             let forwarded = Forwarded { to, number, complete_below: number };
             changes.receive(master, (PG, change(number)), &forwarded, false, standing);
-            let missed = changes.missed(PG, None).files(usize::MAX);
+            let missed = changes.missed(PG, Epoch(0)).files(usize::MAX);
             missed.into_keys().map(|inode| inode.0).collect::<Vec<_>>()
         };
         let one_away = Standing { epoch: Epoch(6), is_whole: false, ..WHOLE };

@@ -1,5 +1,6 @@
 //! Applies a change at this node, and as master at all members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,6 +28,9 @@ pub(super) async fn change_here(
 }
 
 /// Applies a change here and at the other members at the same time.
+///
+/// A member that was full gets a write first. If it refused what the master has made, it would get these bytes in a repair,
+/// which may use its reserve.
 pub(super) async fn change_all(
     recovery: &Arc<Recovery>,
     request: &DataRequest,
@@ -43,12 +47,25 @@ pub(super) async fn change_all(
     // Taken before the write, as for a separate sync. Other members may lack earlier writes.
     let must_sync =
         asks_for_sync(request).then(|| groups.members_for_sync(request.pg).ok()).flatten();
-    let here = change_here(replication, request, payload);
-    let there = shares.iter().map(async |share| {
+    let send = async |share: &Share| {
         let delivery = Delivery { replication, node: share.node(), since, number: change.number() };
         forward(&delivery, share, request, payload, missing).await
+    };
+    let mut early = BTreeMap::new();
+    for share in shares.iter().filter(|share| share.is_full() && !payload.is_empty()) {
+        let answer = Box::pin(send(share)).await;
+        if answer == Err(DataError::NoSpace) {
+            drop(change);
+            groups.wake();
+            return Err(DataError::NoSpace);
+        }
+        early.insert(share.node(), answer);
+    }
+    let there = shares.iter().map(async |share| match early.get(&share.node()) {
+        Some(answer) => answer.clone(),
+        None => send(share).await,
     });
-    let (here, there) = tokio::join!(here, join_all(there));
+    let (here, there) = tokio::join!(change_here(replication, request, payload), join_all(there));
     if here.is_ok() {
         let lacking = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(None)));
         for (share, _) in lacking {

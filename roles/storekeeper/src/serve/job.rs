@@ -30,7 +30,7 @@ use super::shadows::{Blocks, Saver};
 use super::validation::{Role, check_role};
 use super::{Serving, copy, reads, replica_reads};
 use crate::disk::task_calls;
-use crate::recovery::{catch_up, copies, on_demand, presence, review, takeover};
+use crate::recovery::{catch_up, copies, on_demand, presence, records, review, takeover};
 use crate::replication::forwarding::{Missing, Share};
 use crate::replication::loans::confirm;
 use crate::replication::range_locks::{Place, claim};
@@ -306,10 +306,8 @@ async fn carry_out(
             let found = replication.local.examine(request.object()).await?;
             return Ok(no_payload(DataOutcome::Examined(found)));
         }
-        (DataAction::Dirty(bytes), _) => {
-            let ranges = replication.dirty.within(&replication.changes, request.object(), bytes);
-            let payload = postcard::to_stdvec(&ranges).expect("plain data always encodes");
-            return Ok((DataOutcome::Done, payload.into()));
+        (DataAction::Dirty(_) | DataAction::Missed { .. }, _) => {
+            return Ok(records::answer(recovery, request));
         }
         (DataAction::ClosedBy, _) => {
             return Ok(no_payload(DataOutcome::ClosedBy(replication.local.unsynced.closed_by)));

@@ -178,6 +178,7 @@ pub(super) fn validate_request(
         | DataAction::Spoil { .. }
         | DataAction::Examine
         | DataAction::Dirty(_)
+        | DataAction::Missed { .. }
         | DataAction::ClosedBy
         | DataAction::Mend(_)
         | DataAction::Complete
@@ -193,6 +194,7 @@ pub(super) fn validate_request(
         | DataAction::Remember
         | DataAction::Examine
         | DataAction::Dirty(_)
+        | DataAction::Missed { .. }
         | DataAction::ClosedBy
         | DataAction::Mend(_)
         | DataAction::Complete

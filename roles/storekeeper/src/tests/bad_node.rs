@@ -6,6 +6,7 @@ mod lost_objects;
 mod proofs;
 mod restarts;
 mod shadows;
+mod unconfirmed;
 mod votes;
 
 use ministry_roles_government::Order;
@@ -130,6 +131,12 @@ impl Bench {
             self.cluster.kill(self.members[*member]);
         }
         sleep(Duration::from_secs(2)).await;
+    }
+
+    /// Stops a member in order, when nothing is unfinished or open any more.
+    async fn take_leave(&mut self, member: usize) {
+        sleep(2 * REST).await;
+        self.shut_down(&[member]).await;
     }
 
     fn cut_power(&mut self, members: &[usize]) {

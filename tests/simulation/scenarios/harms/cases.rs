@@ -94,6 +94,15 @@ impl Case {
         };
         is_possible && !repeats_another
     }
+
+    /// Returns whether two voters go on without entries that the bad one has acknowledged. They cannot tell that from the
+    /// death of the third, so the fault model excludes it.
+    fn loses_a_majority_of_the_log(&self) -> bool {
+        self.fault == Fault::OldFolder
+            && self.is_late
+            && self.stops.starts_with('x')
+            && self.returns.ends_with('y')
+    }
 }
 
 /// Returns all cases. The seed of a case is its place, from 1 on.
@@ -115,7 +124,7 @@ pub fn all() -> Vec<Case> {
             }
         }
     }
-    cases.retain(Case::is_distinct);
+    cases.retain(|case| case.is_distinct() && !case.loses_a_majority_of_the_log());
     cases
 }
 

@@ -6,27 +6,28 @@ use std::ops::Range;
 use bytes::Bytes;
 use ministry_storage::{DAMAGED_DIGEST, Digest};
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::regions::join_ranges;
 use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{DataAction, DataOutcome, checksums};
 
-use super::{BLOCK, Transfer, is_data};
+use super::{BLOCK, Check, Transfer, is_data};
+use crate::disk::local::NO_CHECKSUM;
+use crate::recovery::copies::Copies;
 use crate::recovery::failure::Failure;
 use crate::recovery::majority::reads_same;
 use crate::recovery::purpose::{Gap, Purpose};
+use crate::recovery::records::{self, Ranges, without};
 use crate::recovery::walk::span;
 use crate::recovery::{Recovery, disputes};
-use crate::replication::Replication;
 
 /// How much of a block lies within some ranges.
-enum Overlap {
+pub(super) enum Overlap {
     None,
     Part,
     Whole,
 }
 
 impl Overlap {
-    fn of(offset: u64, ranges: &[Range<u64>]) -> Overlap {
+    pub(super) fn of(offset: u64, ranges: &[Range<u64>]) -> Overlap {
         if ranges.iter().any(|range| range.start <= offset && offset + BLOCK <= range.end) {
             Overlap::Whole
         } else if ranges.iter().any(|range| range.start < offset + BLOCK && offset < range.end) {
@@ -38,43 +39,68 @@ impl Overlap {
 }
 
 impl Transfer<'_> {
-    /// Returns the bytes of this region in which a returning member may have missed a change.
-    pub(super) async fn dirty(&self, node: NodeId) -> Result<Vec<Range<u64>>, Failure> {
-        let Replication { view, changes, dirty, .. } = &*self.copies.recovery.replication;
-        let (all, mut ranges) =
-            (vec![self.bytes.clone()], dirty.within(changes, self.copies.object, self.bytes));
+    /// Returns the bytes of this region that have changed at a returning member or at those in sync, since all were equal.
+    pub(super) async fn dirty(&self, node: NodeId) -> Result<Ranges, Failure> {
         if !matches!(self.purpose, Purpose::CatchUp(gap) if *gap != Gap::Unknown)
-            || ranges == all
             || mutant!("clean-regions-prove-nothing")
+        {
+            return Ok(vec![self.bytes.clone()]);
+        }
+        records::dirty(self.copies, Some(node), self.bytes).await
+    }
+
+    /// Returns those of them in which the member may have missed a change.
+    pub(super) async fn outdated(&self, node: NodeId) -> Result<Ranges, Failure> {
+        let dirty = self.dirty(node).await?;
+        if dirty.is_empty() || matches!(self.purpose, Purpose::CatchUp(Gap::Unknown)) {
+            return Ok(dirty);
+        }
+        let unchanged = records::unchanged_since(self.copies, node, self.bytes).await?;
+        let known = without(&dirty, &without(&dirty, &unchanged));
+        Ok(without(&dirty, &records::without_doubts(self.copies, node, known).await?))
+    }
+
+    /// Returns the bytes of this region that a returning member may get: it may have missed a change there, or two members
+    /// outvote it of which neither has them from the other.
+    async fn replaceable(&self, node: NodeId, check: Check<'_>) -> Result<Ranges, Failure> {
+        let Copies { recovery, object, .. } = self.copies;
+        let (all, pg) = (vec![self.bytes.clone()], self.copies.pg());
+        let standing = recovery.replication.view.standing(pg);
+        if matches!(check, Check::Alone) {
+            let outdated = self.outdated(node).await?;
+            recovery.replication.changes.note_unconfirmed(object, &outdated, standing);
+            return Ok(outdated);
+        }
+        if !matches!(self.purpose, Purpose::CatchUp(gap) if *gap != Gap::Unknown)
+            || !standing.has_slave
+            || !recovery.unwitnessed(pg).contains(&node)
         {
             return Ok(all);
         }
-        // All are asked, because a disk that has lost a write may have lost its record too.
-        let slaves = view.in_sync_slaves(self.copies.pg(), self.copies.since);
-        for other in slaves.into_iter().chain([node]) {
-            let answer = self.send(other, DataAction::Dirty(self.bytes.clone()), Bytes::new());
-            let theirs = answer.await?.and_then(|(_, payload)| postcard::from_bytes(&payload).ok());
-            ranges.extend(theirs.unwrap_or_else(|| all.clone()));
-        }
-        join_ranges(&mut ranges);
-        Ok(ranges)
+        let unconfirmed = records::unconfirmed(self.copies, node, self.bytes).await?;
+        Ok(without(&all, &records::without_doubts(self.copies, node, unconfirmed).await?))
     }
 
-    /// Returns whether the members may have missed a change of all these bytes.
-    pub(super) async fn are_holes_outdated(&self, bytes: Range<u64>) -> Result<bool, Failure> {
+    /// Returns whether the members may get all these bytes, where they have holes.
+    pub(super) async fn may_fill(
+        &self,
+        bytes: Range<u64>,
+        check: Check<'_>,
+    ) -> Result<bool, Failure> {
         let covers = |range: &Range<u64>| range.start <= bytes.start && bytes.end <= range.end;
         for node in self.members {
-            if !self.dirty(*node).await?.iter().any(covers) {
+            if !self.replaceable(*node, check).await?.iter().any(covers) {
                 return Ok(mutant!("lone-master-fills-empty-regions"));
             }
         }
         Ok(true)
     }
 
-    /// Takes those blocks out of `wanted` in which the member's copy counts as much as that of a master without slaves.
+    /// Takes those blocks out of `wanted` in which only one disk stands against the member's copy. They are disputed.
     pub(super) async fn spare(
         &self,
         node: NodeId,
+        check: Check<'_>,
         wanted: &mut [Digest],
         theirs: &[Digest],
     ) -> Result<(), Failure> {
@@ -88,20 +114,39 @@ impl Transfer<'_> {
             return Ok(());
         }
         let Recovery { replication, disputes, .. } = self.copies.recovery;
-        let known = disputes.find(replication, self.copies.object, self.bytes);
-        let (dirty, mut disputed) = (self.dirty(node).await?, None);
+        let is_alone = matches!(check, Check::Alone);
+        // With a slave, a vote has just named the disputed blocks.
+        let known = disputes.find(replication, self.copies.object, self.bytes).filter(|_| is_alone);
+        let (replaceable, mut disputed) = (self.replaceable(node, check).await?, None);
         for at in places {
             let offset = self.bytes.start + at as u64 * BLOCK;
             let is_known = known.as_ref().is_some_and(|(bytes, _)| bytes.contains(&offset))
                 && !mutant!("lone-master-overwrites-a-dispute");
-            if self.patch(node, offset, &dirty).await? || is_known {
+            if self.patch(node, offset, &replaceable).await? || is_known {
                 wanted[at] = DAMAGED_DIGEST;
                 disputed = span(disputed, Some(offset..offset + BLOCK));
+                if !is_alone {
+                    self.withdraw_repetitions(node, offset).await?;
+                }
             }
         }
         if disputed.is_some() {
             let epoch = replication.view.standing(self.copies.pg()).epoch;
             disputes::note(self.copies, epoch, 0..0, disputed).await;
+        }
+        Ok(())
+    }
+
+    /// Spoils a block at the members that have become in sync after this one left. They only repeat its witness, and would
+    /// outvote it in the next scrub.
+    async fn withdraw_repetitions(&self, node: NodeId, offset: u64) -> Result<(), Failure> {
+        let witnesses = records::witnesses(self.copies, node).map(|(witnesses, _)| witnesses);
+        let Some([witness]) = witnesses.as_deref() else {
+            return Err(Failure::Failed(format!("the witness of node {} has left", node.short())));
+        };
+        for other in self.copies.in_sync().into_iter().filter(|other| other != witness) {
+            let action = DataAction::Spoil { offset, checksum: NO_CHECKSUM };
+            self.copies.change(other, action, Bytes::new()).await?;
         }
         Ok(())
     }

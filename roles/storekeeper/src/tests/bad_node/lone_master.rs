@@ -231,14 +231,16 @@ async fn a_lone_master_whose_open_files_were_cut_is_refilled() {
 
 #[tokio::test(start_paused = true)]
 async fn an_old_checksum_of_a_lone_master_does_not_bring_an_old_block_back() {
-    for delay in [Duration::ZERO, REST] {
+    for (delay, restarted) in [(Duration::ZERO, &[][..]), (REST, &[]), (8 * REST, &[0])] {
         let mut bench = Bench::new().await;
         let before = bench.disk(0).copy();
         bench.stop(1).await;
         bench.write(0, bytes(3, 9_000)).await;
         sleep(2 * REST).await;
         bench.stop(2).await;
+        bench.shut_down(restarted).await;
         bench.disk(0).put_back(&before, |path| path.ends_with(".sum"));
+        bench.launch(restarted);
         bench.launch(&[1]);
         sleep(delay).await;
         bench.start(2).await;

@@ -222,3 +222,47 @@ async fn a_master_with_an_old_shadow_merges_only_what_the_members_agree_on() {
         bench.assert_kept(&first).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_shadow_is_merged_that_a_slave_has_only_from_a_lone_master() {
+    let mut bench = Bench::new().await;
+    let first = bench.take(0);
+    bench.write(0, bytes(3, 4_096)).await;
+    let second = bench.take(1);
+    bench.write(0, bytes(4, 4_096)).await;
+    bench.take_leave(1).await;
+    let earlier = bench.disk(0).copy();
+    bench.write(20_000, bytes(5, 9_000)).await;
+    bench.take(2);
+    bench.confirm().await;
+    bench.take_leave(2).await;
+    let stem = data_path(bench.object.shadow(1)).replace(".data", ".");
+    bench.disk(0).put_back(&earlier, |path| path.starts_with(&stem));
+    bench.launch(&[1]);
+    sleep(REST).await;
+    let pruned = timeout(REST, bench.prune(second.shadow, Some(first.shadow))).await;
+    assert!(pruned.is_err(), "only the absent member has the saved blocks");
+    bench.start(2).await;
+    bench.scrub(Some(2)).await;
+    bench.prune(second.shadow, Some(first.shadow)).await;
+    bench.assert_kept(&first).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_missed_only_a_repeated_mark_decides_a_dispute() {
+    let mut bench = Bench::new().await;
+    bench.take(0);
+    bench.confirm().await;
+    let earlier = bench.disk(0).copy();
+    bench.write(0, bytes(3, 9_000)).await;
+    bench.take_leave(2).await;
+    // As a new minister does.
+    bench.confirm().await;
+    bench.take_leave(0).await;
+    bench.put_back(0, &earlier);
+    bench.launch(&[0]);
+    sleep(REST).await;
+    bench.start(2).await;
+    bench.scrub(None).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}

@@ -1,0 +1,94 @@
+//! Member 1 misses a write, and returns to a master without slaves. Member 2 has the write, and returns later.
+
+use super::*;
+
+/// What the master's disk makes of the write.
+#[derive(Debug, Clone, Copy)]
+enum Wrong {
+    /// It has the blocks from before it, like the member that has missed it.
+    Old,
+    /// It has still older ones, and copies them.
+    Older,
+    Not,
+}
+
+impl Bench {
+    /// Leaves the master alone. Only member 2 is sure to have the last write.
+    async fn strand_master(&mut self, wrong: Wrong) {
+        let before = self.disk(0).copy();
+        self.take_leave(1).await;
+        self.write(0, bytes(3, 9_000)).await;
+        self.take_leave(2).await;
+        match wrong {
+            Wrong::Old => self.put_back(0, &before),
+            Wrong::Older => self.put_back(0, &self.earlier[0]),
+            Wrong::Not => {}
+        }
+    }
+
+    async fn assert_that_the_operator_can_choose(&self, case: impl std::fmt::Debug) {
+        assert!(self.scrub(None).await.disputed.contains_key(&self.object.inode), "{case:?}");
+        assert!(self.are_right()[2] && !self.reads_wrongly().await, "{case:?}");
+        self.scrub(Some(2)).await;
+        assert_eq!(self.are_right(), [true; 3], "{case:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_master_and_the_member_that_repeats_it_outvote_nobody() {
+    for (wrong, is_master_replaced) in
+        [(Wrong::Old, false), (Wrong::Older, false), (Wrong::Old, true), (Wrong::Older, true)]
+    {
+        let mut bench = Bench::new().await;
+        bench.strand_master(wrong).await;
+        bench.launch(&[1]);
+        sleep(REST).await;
+        if is_master_replaced {
+            bench.cluster.order(0, bench.members[1], &bench.members[..2]);
+        }
+        // The rest of this block stays the only right copy.
+        bench.write(100, bytes(4, 4)).await;
+        bench.start(2).await;
+        bench.cluster.order(0, bench.members[0], &bench.members);
+        sleep(REST).await;
+        bench.assert_that_the_operator_can_choose((wrong, is_master_replaced)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_return_to_a_lone_master_at_about_the_same_time_outvote_nobody() {
+    for delay in (0..12).map(|step| Duration::from_millis(150 * step)) {
+        let mut bench = Bench::new().await;
+        bench.strand_master(Wrong::Older).await;
+        bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(50)));
+        bench.launch(&[1]);
+        sleep(delay).await;
+        bench.start(2).await;
+        bench.assert_that_the_operator_can_choose(delay).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_member_gets_what_was_written_in_its_absence_without_a_dispute() {
+    let mut bench = Bench::new().await;
+    bench.strand_master(Wrong::Not).await;
+    bench.launch(&[1]);
+    sleep(REST).await;
+    bench.write(100, bytes(4, 5_000)).await;
+    bench.start(2).await;
+    assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![]));
+    assert_eq!(bench.scrub(None).await.disputed, [].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_member_with_the_last_write_repairs_a_block_that_both_others_lack() {
+    let mut bench = Bench::new().await;
+    bench.strand_master(Wrong::Not).await;
+    let sums = data_path(bench.object).replace(".data", ".sum");
+    assert!(bench.disk(0).damage(&sums, 4096, 0xff));
+    bench.launch(&[1]);
+    sleep(33 * REST).await;
+    assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), 2);
+    bench.start(2).await;
+    bench.assert_read().await;
+}
