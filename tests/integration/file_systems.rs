@@ -177,6 +177,30 @@ fn overwrites_leave_the_reserve_of_btrfs_at_the_slaves_alone() {
     overwrites_leave_the_reserve(|is_master| !is_master);
 }
 
+#[test]
+fn a_node_that_returns_to_overwritten_files_leaves_the_reserve_of_btrfs() {
+    let Some(mut cluster) = cluster_on(FileSystem::Btrfs) else { return };
+    let path = cluster.mount(0).join("file");
+    let file = synced_file(&path, &vec![1; 40 * MIB as usize]);
+    cluster.stop_node(2);
+    let data = cluster.data(2);
+    let reserve = usage_of(&data).unwrap().reserve();
+    drop(occupy(&data, reserve + 4 * MIB));
+    // Some blocks of each extent stay in use.
+    let part = vec![2; (MIB - 8192) as usize];
+    (0..40).for_each(|at| file.write_all_at(&part, at * MIB).unwrap());
+    file.sync_all().unwrap();
+
+    cluster.start_node(2);
+    let is_refused = |node| cluster.log_of(node).contains("a member cannot return");
+    wait::until_true(MINUTE, "the copy is refused", || (0..2).any(is_refused));
+    let left = available(&data);
+    assert!(left > reserve / 4 * 3, "{left} bytes of a reserve of {reserve} are left");
+    drop(file);
+    fs::remove_file(&path).unwrap();
+    healthy(&mut cluster);
+}
+
 /// Lets `syncfs` succeed without any effect, in this thread only.
 fn make_syncfs_lie() {
     let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };

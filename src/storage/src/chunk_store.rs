@@ -388,7 +388,7 @@ impl ChunkStore {
             if data.is_empty() {
                 return Ok(Written { newly_allocated: 0 });
             }
-            self.admit_overwrite(id, data.len() as u64, sender)?;
+            self.admit_change(id, data.len() as u64, sender)?;
             let result = files.write(&*self.disk, offset, data, block_checksums);
             // Even after a failure, because a part may be written.
             object.changed();
@@ -525,18 +525,17 @@ impl ChunkStore {
         Ok(names.iter().filter_map(|name| object_of_file(name)).collect())
     }
 
-    /// Rejects a client's change that would use the reserve of a disk that copies on write. A master may use it, because a
-    /// group whose members cannot be made equal does not serve, and so removes no file.
-    fn admit_overwrite(
-        &self,
-        id: ObjectId,
-        bytes: u64,
-        sender: Sender<'_>,
-    ) -> Result<(), ChunkError> {
-        if matches!(sender, Sender::Knows(_)) && self.disk.copies_on_write() {
+    /// Fails if an overwrite of so many bytes would use the reserve, because the disk copies on write. Each change of a
+    /// client is checked so. For a copy from another member, the caller decides.
+    pub fn admit_overwrite(&self, id: ObjectId, bytes: u64) -> Result<(), ChunkError> {
+        if self.disk.copies_on_write() {
             self.refuse_when_full(id, bytes.next_multiple_of(BLOCK))?;
         }
         Ok(())
+    }
+
+    fn admit_change(&self, id: ObjectId, bytes: u64, sender: Sender<'_>) -> Result<(), ChunkError> {
+        if matches!(sender, Sender::Knows(_)) { self.admit_overwrite(id, bytes) } else { Ok(()) }
     }
 
     /// Fails if the disk has no space for so many bytes of file data.

@@ -231,9 +231,15 @@ impl Local {
             DataAction::Restore { offset, length, checksums, end } => {
                 let (offset, length, checksums) = (*offset, *length, checksums.clone());
                 let (payload, end) = (payload.clone(), *end);
+                // A group serves only with a right master, and without interrupted changes. Otherwise it removes no file,
+                // so these two repairs may use the reserve.
+                let can_wait = request.forwarded.is_some_and(|forwarded| forwarded.number == 0);
                 let restore = move |store: &ChunkStore| match payload.is_empty() {
                     true => store.punch_as_is(object, offset..offset + u64::from(length)),
                     false => {
+                        if can_wait {
+                            store.admit_overwrite(object, u64::from(length))?;
+                        }
                         store.write_as_is(object, offset, &payload, Some(&checksums))?;
                         end.map_or(Ok(()), |end| store.trim(object, end))
                     }

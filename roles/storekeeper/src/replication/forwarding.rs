@@ -308,6 +308,9 @@ pub async fn deliver(
             }
             Ok((Err(error), _)) => {
                 if is_joining && (!is_passing(&error) || error == DataError::Restarted) {
+                    if error == DataError::NoSpace && replication.groups.is_joining(pg, node) {
+                        tracing::warn!(%pg, node = node.short(), reason = %error, "a member cannot return");
+                    }
                     replication.groups.fail_joining(pg, node, &error.to_string());
                 }
                 Attempt::Rejected(format!("node {}: {error}", node.short()))

@@ -90,7 +90,8 @@ pub(super) async fn change_all(
     if (here.is_ok() && there.iter().all(Result::is_ok)) || all_refused {
         let have = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(Some(_))));
         let have: Vec<NodeId> = have.map(|(share, _)| share.node()).collect();
-        change.complete(groups.is_missed(request.pg, &have), view.standing(request.pg));
+        let is_missed = !all_refused && groups.is_missed(request.pg, &have);
+        change.complete(is_missed, view.standing(request.pg));
     } else {
         drop(change);
         groups.wake();

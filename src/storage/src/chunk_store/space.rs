@@ -72,7 +72,7 @@ impl ChunkStore {
             let mut state = self.settled_to_change(&object, sender, create)?;
             let Some(files) = &mut state.files else { return Ok(()) };
             if change == SpaceChange::Zero {
-                self.admit_overwrite(id, length, sender)?;
+                self.admit_change(id, length, sender)?;
             }
             let disk = &*self.disk;
             let result = match change {

@@ -82,6 +82,19 @@ async fn a_member_that_has_missed_nothing_decides_after_a_restart_of_the_others(
 }
 
 #[tokio::test(start_paused = true)]
+async fn nobody_has_missed_a_write_that_all_have_refused() {
+    let mut bench = Bench::new().await;
+    bench.make_outdated(1).await;
+    let (client, inode) = (bench.cluster.client(3), bench.object.inode);
+    let late = client.write(inode, 0, bytes(4, 9_000), CHUNK, &[], soon()).await;
+    assert!(matches!(late, Err(DataFailure::StaleTruncate { .. })), "{late:?}");
+    bench.take_leave(2).await;
+    bench.start(2).await;
+    bench.scrub(None).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_has_missed_a_write_confirms_no_disk_that_has_lost_it() {
     let cases = [(0, 1, false, 9_000), (1, 0, false, 9_000), (0, 1, true, 9_000), (0, 1, false, 9)];
     for (bad, good, is_copied, length) in cases {
