@@ -28,10 +28,14 @@ fn take_turns(test: &'static str, mounts: u64) {
     let seed = Seed::of(test);
     let mut cluster = start(&seed, mounts, (20, 10));
     let turns = size("MINISTRY_TURNS", 400, 100_000);
-    for kind in share(["flock", "posix", "ofd"]) {
-        let files = (0..mounts as usize).map(|mount| cluster.mount(mount).join(kind));
-        print!("{}", python(include_str!("turns.py"), &seed, turns).arg(kind).args(files).ok());
-    }
+    // At once, because each kind mostly waits for commits.
+    std::thread::scope(|scope| {
+        for kind in share(["flock", "posix", "ofd"]) {
+            let files = (0..mounts as usize).map(|mount| cluster.mount(mount).join(kind));
+            let program = python(include_str!("turns.py"), &seed, turns).arg(kind).args(files);
+            scope.spawn(move || print!("{}", program.ok()));
+        }
+    });
     cluster.assert_all_run();
 }
 

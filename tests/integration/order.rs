@@ -11,10 +11,12 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, mount};
+use ministry_tests::{Cluster, mount, wait};
 use rustix::fs::Advice;
 
-use crate::errno;
+use crate::budgets::sum;
+use crate::operator::get;
+use crate::{MINUTE, errno};
 
 const PAGE: usize = 4096;
 
@@ -98,6 +100,34 @@ fn a_closed_file_is_unlocked_although_its_release_is_late() {
             lock(&second, kind, 0, false).unwrap();
         });
     }
+}
+
+#[test]
+fn a_question_at_another_mount_waits_for_the_release_of_a_closed_file() {
+    let mut cluster = Cluster::light(1);
+    let metrics = cluster.ports().spare(0);
+    cluster.add_mount_with(&format!("metrics={metrics}"));
+    let [holder, asking] = [0, 1].map(|mount| open(&cluster.mount(mount).join("file")));
+    lock(&holder, Kind::OpenFile, 0, true).unwrap();
+    let name = r#"ministry_client_operation_seconds_count{operation="test_lock""#;
+    let queries = || sum(&get(&metrics, "/metrics").1, name) as u64;
+    let queries_of_a_question = || {
+        let before = queries();
+        // SAFETY: zeros are a valid range, of the whole file, and the call only uses it.
+        unsafe {
+            let mut range: libc::flock = std::mem::zeroed();
+            range.l_type = libc::F_WRLCK as i16;
+            checked(libc::fcntl(asking.as_raw_fd(), libc::F_OFD_GETLK, &mut range)).unwrap();
+            assert_eq!(range.l_type, libc::F_WRLCK as i16);
+        }
+        queries() - before
+    };
+    // The first one recalls the holder's lease, which counts as a close.
+    wait::until_true(MINUTE, "a question needs one query", || queries_of_a_question() == 1);
+    wait::until_true(MINUTE, "a question is repeated after a close", || {
+        drop(holder.try_clone().unwrap());
+        queries_of_a_question() > 1
+    });
 }
 
 #[test]

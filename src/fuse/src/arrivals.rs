@@ -52,7 +52,7 @@ pub(crate) struct Arrivals {
     /// With so many of them, the kernel may hold others back.
     crowd: usize,
     /// Counts the requests for pages.
-    paging: AtomicU64,
+    paging: AtomicUsize,
 }
 
 /// A request that the kernel may have sent in the background, until it is dropped.
@@ -88,7 +88,7 @@ impl Arrivals {
     }
 
     pub(crate) fn background(&self, has_pages: bool) -> Background<'_> {
-        self.paging.fetch_add(u64::from(has_pages), Ordering::AcqRel);
+        self.paging.fetch_add(usize::from(has_pages), Ordering::AcqRel);
         self.background.fetch_add(1, Ordering::AcqRel);
         Background(self)
     }
@@ -116,16 +116,64 @@ impl Arrivals {
     /// As [`Arrivals::await_read`], also for those that the kernel holds back. Does not end while reads and writes keep
     /// its queue full. Cancel safe.
     pub(crate) async fn await_queued(&self) {
-        let is_crowded = || self.background.load(Ordering::Acquire) >= self.crowd;
+        let load = |count: &AtomicUsize| count.load(Ordering::Acquire);
         loop {
-            let (paging, was_crowded) = (self.paging.load(Ordering::Acquire), is_crowded());
+            let (paging, unanswered) = (load(&self.paging), load(&self.background));
             sleep(BETWEEN_LOOKS).await;
-            if !was_crowded {
-                self.await_read().await;
-                if !is_crowded() && self.paging.load(Ordering::Acquire) == paging {
-                    return;
+            if unanswered >= self.crowd {
+                continue;
+            }
+            // Then the device has no more requests than there are threads on their way to it.
+            let is_drained = self.readers.lock().iter().any(|reader| reader.is_idle());
+            let is_sparse = is_drained && unanswered + (load(&self.paging) - paging) < self.crowd;
+            self.await_read().await;
+            if is_sparse {
+                // A thread may have gone on to one of those.
+                return self.await_read().await;
+            }
+            if load(&self.background) < self.crowd && load(&self.paging) == paging {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_few_page_faults_delay_no_wait_but_a_stream_of_pages_does() {
+        let arrivals = Arc::new(Arrivals::new(128));
+        let (mut device, kernel) = std::io::pipe().unwrap();
+        let reading = Arc::clone(&arrivals);
+        let reader = std::thread::spawn(move || {
+            reading.handled(|| {});
+            device.read(&mut [0]).unwrap()
+        });
+        while !arrivals.readers.lock().first().is_some_and(|reader| reader.is_idle()) {
+            std::thread::yield_now();
+        }
+        for (pages, ends) in [(3, true), (100, false)] {
+            let paging = async {
+                loop {
+                    (0..pages).for_each(|_| drop(arrivals.background(true)));
+                    sleep(BETWEEN_LOOKS).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = paging => {}
+                ended = timeout(100 * BETWEEN_LOOKS, arrivals.await_queued()) => {
+                    assert_eq!(ended.is_ok(), ends, "{pages} pages in each pause");
                 }
             }
         }
+        drop(kernel);
+        assert_eq!(reader.join().unwrap(), 0);
     }
 }

@@ -259,8 +259,16 @@ impl Adapter {
         let mode = mode_of(asked.word)?.ok_or(FsError::Invalid)?;
         let handle = self.files.get(Number(asked.handle))?.file.id();
         let request = asked.request(handle, mode, WaitFor::Nothing);
-        let held = self.client.test_lock(&asked.caller, &request).await?;
-        // Locks of this mount have a process id, if it sees their process. Only for these can a close be in progress.
+        let mut conflict = self.client.lock_conflict(&asked.caller, &request).await?;
+        // Another mount has announced a close, and its kernel reports the last one only afterwards.
+        for moment in CLOSING {
+            if conflict.as_ref().is_some_and(|of| of.held.pid == 0 && of.is_closing) {
+                sleep(moment).await;
+                conflict = self.client.lock_conflict(&asked.caller, &request).await?;
+            }
+        }
+        let held = conflict.map(|conflict| conflict.held);
+        // Locks of this mount have a process id, if it sees their process. Only for these can a close be in progress here.
         let was_closed = self.lock_history.was_announced(asked.inode, CLOSING_FOR);
         if held.as_ref().is_none_or(|held| held.pid == 0 && !was_closed) {
             return Ok(held);
