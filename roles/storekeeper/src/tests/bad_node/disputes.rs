@@ -89,6 +89,8 @@ async fn nobody_has_missed_a_write_that_all_have_refused() {
     let late = client.write(inode, 0, bytes(4, 9_000), CHUNK, &[], soon()).await;
     assert!(matches!(late, Err(DataFailure::StaleTruncate { .. })), "{late:?}");
     bench.take_leave(2).await;
+    // So the region is compared at its return.
+    bench.write(50_000, bytes(5, 4)).await;
     bench.start(2).await;
     bench.scrub(None).await;
     assert_eq!(bench.are_right(), [true; 3]);

@@ -1,5 +1,7 @@
 //! The master is the only member in sync.
 
+use ministry_types::government::NodeCondition;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -238,11 +240,13 @@ async fn an_old_checksum_of_a_lone_master_does_not_bring_an_old_block_back() {
         bench.write(0, bytes(3, 9_000)).await;
         sleep(2 * REST).await;
         bench.stop(2).await;
+        bench.cluster.declare(bench.members[2], NodeCondition::Down);
         bench.shut_down(restarted).await;
         bench.disk(0).put_back(&before, |path| path.ends_with(".sum"));
         bench.launch(restarted);
         bench.launch(&[1]);
         sleep(delay).await;
+        bench.cluster.declare(bench.members[2], NodeCondition::Alive);
         bench.start(2).await;
         assert_eq!(bench.are_right(), [true; 3], "{delay:?}");
     }

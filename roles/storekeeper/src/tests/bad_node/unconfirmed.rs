@@ -36,9 +36,13 @@ impl Bench {
 
 #[tokio::test(start_paused = true)]
 async fn a_lone_master_and_the_member_that_repeats_it_outvote_nobody() {
-    for (wrong, is_master_replaced) in
-        [(Wrong::Old, false), (Wrong::Older, false), (Wrong::Old, true), (Wrong::Older, true)]
-    {
+    // A write into the block must not replace the rest of it. One into another region leaves it out of the record.
+    for (wrong, is_master_replaced, written) in [
+        (Wrong::Old, false, LENGTH - 4),
+        (Wrong::Older, false, 100),
+        (Wrong::Old, true, 100),
+        (Wrong::Older, true, LENGTH - 4),
+    ] {
         let mut bench = Bench::new().await;
         bench.strand_master(wrong).await;
         bench.launch(&[1]);
@@ -46,8 +50,7 @@ async fn a_lone_master_and_the_member_that_repeats_it_outvote_nobody() {
         if is_master_replaced {
             bench.cluster.order(0, bench.members[1], &bench.members[..2]);
         }
-        // The rest of this block stays the only right copy.
-        bench.write(100, bytes(4, 4)).await;
+        bench.write(written, bytes(4, 4)).await;
         bench.start(2).await;
         bench.cluster.order(0, bench.members[0], &bench.members);
         sleep(REST).await;
@@ -57,14 +60,26 @@ async fn a_lone_master_and_the_member_that_repeats_it_outvote_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn members_that_return_to_a_lone_master_at_about_the_same_time_outvote_nobody() {
-    for delay in (0..12).map(|step| Duration::from_millis(150 * step)) {
+    for is_levelled in [false, true] {
         let mut bench = Bench::new().await;
         bench.strand_master(Wrong::Older).await;
-        bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(50)));
+        bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(200)));
         bench.launch(&[1]);
-        sleep(delay).await;
+        let master = bench.keeper(0);
+        let has_come_so_far = || match is_levelled {
+            true => master.replication.groups.has_levelled_member(PgId(0)),
+            false => master.recovery.copied_bytes() > 0,
+        };
+        let begun = tokio::time::Instant::now();
+        while !has_come_so_far() {
+            assert!(begun.elapsed() < 2 * REST, "the first member does not return");
+            sleep(Duration::from_millis(5)).await;
+        }
+        // Its next request is slow, so the other one passes it.
+        sleep(Duration::from_millis(5)).await;
+        bench.cluster.network.set_latency(Latency::None);
         bench.start(2).await;
-        bench.assert_that_the_operator_can_choose(delay).await;
+        bench.assert_that_the_operator_can_choose(is_levelled).await;
     }
 }
 
