@@ -33,7 +33,7 @@ const FILES_AT_ONCE: usize = 8;
 
 /// Does nothing unless the group begins anew with this takeover. Fails if it must be repeated.
 pub(super) async fn verify(recovery: &Recovery, pg: PgId, since: Epoch) -> Result<(), Failure> {
-    let replication @ Replication { view, local, .. } = &*recovery.replication;
+    let replication @ Replication { view, local, changes, .. } = &*recovery.replication;
     let has_lost_writes = view.map().verifier(pg) == since;
     let others = recovery.references(pg, since);
     let were_in_sync = others.iter().all(|node| (recovery.departures)(pg, *node) == Some(since));
@@ -66,6 +66,9 @@ pub(super) async fn verify(recovery: &Recovery, pg: PgId, since: Epoch) -> Resul
     }
     if !may_vote {
         return Ok(());
+    }
+    if view.map().pgs.get(pg).is_some_and(|group| group.members.len() > voters.len() + 1) {
+        changes.note_taken(pg, uncertain.clone(), view.standing(pg));
     }
     let mut files = uncertain.files(usize::MAX);
     for inodes in uncertain.spans() {

@@ -31,11 +31,12 @@ struct Period {
     bytes: Missed,
 }
 
-/// Returns the bytes that a change can have made different. A mark of a snapshot cuts none.
+/// Returns the bytes that a change can have made different. A mark of a snapshot cuts none. Any other stands for all,
+/// because an earlier cut may have come with a write.
 pub(super) fn changed_bytes(change: &Unfinished) -> Option<Range<u64>> {
     match cut_due(0, &change.truncates) {
         _ if change.start < change.end => Some(change.start..change.end),
-        Some(cut) if change.start == 0 => cut.shadow().is_none().then_some(cut.size..ALL_BYTES.end),
+        Some(cut) if change.start == 0 => cut.shadow().is_none().then_some(ALL_BYTES),
         _ => Some(ALL_BYTES),
     }
 }
@@ -66,6 +67,12 @@ impl History {
         if let Some(bytes) = changed_bytes(change) {
             self.period(epoch).bytes.add_bytes(change.inode, bytes);
         }
+    }
+
+    pub(super) fn add_all(&mut self, epoch: Epoch, parts: Missed) {
+        let period = self.period(epoch);
+        period.regions.merge(parts.clone().widened());
+        period.bytes.merge(parts);
     }
 
     pub(super) fn add_unconfirmed(&mut self, inode: InodeId, bytes: Range<u64>) {
@@ -103,12 +110,12 @@ mod tests {
     }
 
     #[test]
-    fn a_truncation_changes_only_what_it_cuts() {
+    fn the_mark_of_a_snapshot_changes_no_byte() {
         let cut = TruncateMark { sequence: 1, size: 70 };
         let snapshot = Shadow { sequence: 2, slot: 0, end: 70 }.mark();
         for (bytes, marks, changed) in [
             (5..9, &[cut][..], Some(5..9)),
-            (0..0, &[cut, snapshot], Some(70..ALL_BYTES.end)),
+            (0..0, &[cut, snapshot], Some(ALL_BYTES)),
             (0..0, &[snapshot], None),
             (0..0, &[], Some(ALL_BYTES)),
             (Unfinished::LISTED_PURGE, &[snapshot], Some(ALL_BYTES)),

@@ -445,6 +445,14 @@ impl Changes {
         changes.filter(|change| change.inode == object.inode).cloned().collect()
     }
 
+    /// Records parts that this master may take from some members, while others are away.
+    pub fn note_taken(&self, pg: PgId, parts: Missed, standing: Standing) {
+        let mut inner = self.lock();
+        let of_group = inner.groups.entry(pg).or_default();
+        of_group.see(standing);
+        of_group.missed.add_all(of_group.standing.epoch, parts);
+    }
+
     /// Records bytes that this master gives a member on its own word.
     pub fn note_unconfirmed(&self, object: ObjectId, ranges: &[Range<u64>], standing: Standing) {
         let mut inner = self.lock();

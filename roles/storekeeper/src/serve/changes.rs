@@ -88,10 +88,11 @@ pub(super) async fn change_all(
     };
     let all_refused = here.as_ref().is_err_and(is_refused) && there.iter().all(lacks_it);
     if (here.is_ok() && there.iter().all(Result::is_ok)) || all_refused {
-        let have = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(Some(_))));
+        // A member that refuses it misses nothing. For the others, a refused truncation stands for the cut that a later write
+        // has made, because its minister does not send it again.
+        let have = shares.iter().zip(&there).filter(|(_, there)| !matches!(there, Ok(None)));
         let have: Vec<NodeId> = have.map(|(share, _)| share.node()).collect();
-        let is_missed = !all_refused && groups.is_missed(request.pg, &have);
-        change.complete(is_missed, view.standing(request.pg));
+        change.complete(groups.is_missed(request.pg, &have), view.standing(request.pg));
     } else {
         drop(change);
         groups.wake();

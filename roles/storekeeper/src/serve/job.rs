@@ -353,7 +353,16 @@ async fn carry_out(
                 on_demand::before_change(recovery, since, request, payload.len()).await?;
             }
             if Shadow::current(&request.truncates).is_some() {
-                Box::pin(saver(since).before_change(payload.len())).await?;
+                match Box::pin(saver(since).before_change(payload.len())).await {
+                    // All members must record it, although they refuse it.
+                    Err(DataError::StaleTruncate { .. })
+                        if matches!(
+                            request.action,
+                            DataAction::Truncate { .. }
+                                | DataAction::Snapshot(SnapshotAction::Fence { .. })
+                        ) => {}
+                    saved => saved?,
+                }
             }
             return change_all(recovery, request, payload, since, &turn.shares, missing)
                 .await

@@ -1,5 +1,7 @@
 //! Several members stop or lose power together.
 
+use ministry_types::government::NodeCondition;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -125,4 +127,28 @@ async fn an_old_or_lost_data_file_does_not_win_among_two_members_after_a_blackou
         bench.scrub(None).await;
         assert_eq!(bench.are_right(), [true; 3], "member {bad} is bad, lost: {is_lost}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_member_gets_the_write_that_a_blackout_has_left_at_one_slave() {
+    let mut bench = Bench::new().await;
+    let (hole, data) = (LENGTH.next_multiple_of(4_096), bytes(3, 4_096));
+    let store = &bench.cluster.stores[&bench.members[1]];
+    store.write(bench.object, hole as u64, &data, None, &bench.marks).unwrap();
+    store.sync(bench.object).unwrap();
+    bench.bytes.resize(hole, 0);
+    bench.bytes.extend(data);
+    bench.cut_power(&[0, 1, 2]);
+    bench.cluster.declare(bench.members[2], NodeCondition::Down);
+    bench.launch(&[0, 1]);
+    let (master, pg) = (bench.members[0], PgId(0));
+    let group = bench.cluster.map.borrow().pgs.groups[0].clone();
+    let in_sync = [(master, bench.cluster.incarnation(master))].into();
+    let change = GroupChange { pg, from: group.epoch, members: group.members, master, in_sync };
+    bench.cluster.give(Order::ChangeGroups { changes: vec![change], losses: [pg].into() });
+    sleep(REST).await;
+    bench.cluster.declare(bench.members[2], NodeCondition::Alive);
+    bench.start(2).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+    assert_eq!(bench.keeper(0).health().disputed, []);
 }

@@ -266,3 +266,30 @@ async fn a_member_that_has_missed_only_a_repeated_mark_decides_a_dispute() {
     bench.scrub(None).await;
     assert_eq!(bench.are_right(), [true; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_truncation_that_a_write_has_passed_counts_as_missed() {
+    for has_snapshot in [false, true] {
+        let mut bench = Bench::new().await;
+        if has_snapshot {
+            bench.take(0);
+            bench.confirm().await;
+        }
+        bench.take_leave(2).await;
+        bench.cut(0);
+        let truncates = bench.marks.clone();
+        bench.cut(50_000);
+        bench.write(50_000, bytes(3, 4)).await;
+        let ObjectId { inode, shard } = bench.object;
+        let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
+        let question = DataQuestion { shard, inode, truncates, action };
+        let minister = bench.cluster.router(Subject::Node(NodeId([9; 32])));
+        let refused = minister.ask(&question, &Bytes::new(), soon()).await;
+        assert!(matches!(refused, Err(DataFailure::StaleTruncate { .. })), "{refused:?}");
+        sleep(REST).await;
+        for replication in [0, 1].map(|member| Arc::clone(&bench.keeper(member).replication)) {
+            let dirty = replication.dirty.within(&replication.changes, bench.object, &(0..100));
+            assert!(!dirty.is_empty(), "with a snapshot: {has_snapshot}");
+        }
+    }
+}
