@@ -145,6 +145,13 @@ impl Both<'_> {
     fn step(&mut self, step: &Step, ran: &mut Ran) -> Result<(), Unlike> {
         let before = step.watch.then(|| self.touched(step));
         let expected = self.reference.run(step);
+        if let (Call::CopyRange { from, .. }, Outcome::Failed(libc::EINVAL)) =
+            (&step.call, &expected)
+            && self.subject.mounts() > 1
+        {
+            // The kernel would cut the range at an old size, so that it no longer overlaps itself.
+            self.subject.handle_attributes(*from);
+        }
         let found = self.subject.run(step);
         let entry = ran.calls.entry(step.call.name()).or_default();
         entry.0 += u64::from(expected != Outcome::Skipped);
