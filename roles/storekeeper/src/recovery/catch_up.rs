@@ -34,7 +34,7 @@
 //! missed since. It begins anew if the member was restarted or the group has changed meanwhile: the member may have
 //! lost copies, or removed them as leftovers. Even then only differences are copied.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -263,11 +263,16 @@ impl Return<'_> {
     /// Makes the member equal and durable. Removes from `rest` what is done. Returns the number of copied bytes.
     async fn complete(&self, rest: &mut Missed, knowledge: &Knowledge) -> Result<u64, String> {
         let replication = &self.recovery.replication;
-        self.progress.expect(rest.files(usize::MAX).len() as u64);
+        let mut removed = rest.files(usize::MAX);
+        self.progress.expect(removed.len() as u64);
         for span in rest.spans() {
             self.progress.expect(self.list_here(span.clone(), usize::MAX).await?.len() as u64);
         }
-        let (mut copied, mut waits_since) = (0, None);
+        // These first, because a full member needs their space for the others.
+        let shard = self.objects.shard;
+        removed.retain(|&inode, _| replication.local.is_purged(ObjectId { inode, shard }));
+        let (mut copied, mut waits_since) =
+            (self.compare_all(removed, knowledge, rest).await, None);
         loop {
             if !self.is_needed() {
                 return Err(NOT_NEEDED.to_owned());
@@ -278,15 +283,7 @@ impl Return<'_> {
                 let (end, found) = self.list(span.clone()).await?;
                 rest.resolve(end, found);
             } else if !files.is_empty() {
-                let rest = Mutex::new(&mut *rest);
-                let compared = files.into_iter().map(|(inode, ranges)| {
-                    self.compare(inode, ranges, knowledge.gap(inode), &rest)
-                });
-                let mut compared =
-                    futures::stream::iter(compared).buffer_unordered(FLIGHT_STEPS_MAX);
-                while let Some(more) = compared.next().await {
-                    copied += more;
-                }
+                copied += self.compare_all(files, knowledge, rest).await;
             } else if let Some(refused) = self.begin_flush(&mut waits_since) {
                 if refused.is_empty() {
                     break;
@@ -300,6 +297,24 @@ impl Return<'_> {
         disputes::share(self.recovery, self.pg, self.since, self.node).await;
         self.send(DataAction::Flush { ticket: None }).await?;
         Ok(copied)
+    }
+
+    /// As [`Return::compare`], for several files at once.
+    async fn compare_all(
+        &self,
+        files: BTreeMap<InodeId, Vec<Range<u64>>>,
+        knowledge: &Knowledge,
+        rest: &mut Missed,
+    ) -> u64 {
+        let (rest, mut copied) = (Mutex::new(rest), 0);
+        let compared = files
+            .into_iter()
+            .map(|(inode, ranges)| self.compare(inode, ranges, knowledge.gap(inode), &rest));
+        let mut compared = futures::stream::iter(compared).buffer_unordered(FLIGHT_STEPS_MAX);
+        while let Some(more) = compared.next().await {
+            copied += more;
+        }
+        copied
     }
 
     /// Lists the first of these inodes that have an object at the master, at the member, or at a node from which the master

@@ -304,3 +304,36 @@ async fn a_returning_member_learns_of_each_file_of_a_purged_list() {
         assert!(objects.iter().all(|of| store.is_purged(of.inode) == list.contains(of)));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_first_learns_of_the_removal_that_makes_room() {
+    let mut cluster = Cluster::new(3);
+    cluster.environment.threads = crate::Threads::InPlace;
+    for id in cluster.members(0) {
+        cluster.kill(id);
+        cluster.start(id);
+    }
+    cluster.govern();
+    let (client, away, map) =
+        (cluster.client(1), cluster.members(0)[2], Arc::clone(&cluster.map.borrow()));
+    let inodes = (1..).map(InodeId).filter(|inode| map.group_of(*inode, 0) == Some(PgId(0)));
+    // The removed one comes after more files than are compared at once.
+    let mut inodes = Vec::from_iter(inodes.take(200));
+    let inode = inodes.pop().unwrap();
+    client.write(inode, 0, bytes(1, 4 << 20), CHUNK, &[], soon()).await.unwrap();
+    sleep(Duration::from_secs(20)).await;
+    cluster.kill(away);
+    let disk = cluster.disks[&away].clone();
+    disk.set_capacity(Some(1 << 30));
+    let used = (1 << 30) - ministry_storage::Disk::usage(&disk).unwrap().available;
+    disk.set_capacity(Some(used + 100_000));
+    for inode in inodes {
+        client.write(inode, 0, bytes(2, 4_096), CHUNK, &[], soon()).await.unwrap();
+    }
+    let (shard, action) = (ShardId(0), DataAction::Purge);
+    let purge = DataQuestion { shard, inode, truncates: Vec::new(), action };
+    cluster.router(Subject::Node(node(1))).ask(&purge, &Bytes::new(), soon()).await.unwrap();
+    cluster.start(away);
+    cluster.until_whole().await;
+    assert!(cluster.stores[&away].is_purged(inode));
+}
