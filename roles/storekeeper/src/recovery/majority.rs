@@ -50,19 +50,32 @@ pub(super) fn count(copies: &[Digest], preferred: Option<usize>) -> Verdict {
 }
 
 /// Returns the first copy of a block, with each sector in which all the others agree replaced by theirs. After a loss of
-/// power, all copies may differ by torn writes, but those of good disks are equal in each sector that was synced.
-pub(super) fn merge_sectors(mine: &[u8], others: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let mut merged = mine.to_vec();
-    for (at, sector) in merged.chunks_mut(SECTOR_BYTES).enumerate() {
-        let theirs: Vec<_> =
-            others.iter().filter_map(|copy| copy.as_ref().chunks(SECTOR_BYTES).nth(at)).collect();
-        if let [first, second, rest @ ..] = theirs[..].as_ref()
-            && rest.iter().chain([second]).all(|other| other == first)
-        {
-            sector.copy_from_slice(first);
-        }
+/// power, all copies may differ by torn writes, but those of good disks are equal in each byte that was synced.
+///
+/// `is_free`: any unsynced write may be lost. Where the others differ, the sector then wins that contradicts the fewest
+/// bytes on which the rest agree. Sectors are never mixed, because programs rely on them as a whole.
+pub(super) fn merge_sectors(mine: &[u8], others: &[impl AsRef<[u8]>], is_free: bool) -> Vec<u8> {
+    let mut merged = Vec::with_capacity(mine.len());
+    for (at, own) in mine.chunks(SECTOR_BYTES).enumerate() {
+        let theirs = others.iter().filter_map(|copy| copy.as_ref().chunks(SECTOR_BYTES).nth(at));
+        let all = Vec::from_iter(std::iter::once(own).chain(theirs));
+        let are_agreed = all[1..].windows(2).all(|pair| pair[0] == pair[1]);
+        let winner = match all.len() >= 3 && (are_agreed || is_free) {
+            true => (0..all.len()).min_by_key(|one| contradictions(&all, *one)).unwrap_or(0),
+            false => 0,
+        };
+        merged.extend_from_slice(all[winner]);
     }
     merged
+}
+
+/// Returns the number of bytes in which one copy differs from all the others, while these agree.
+fn contradictions(copies: &[&[u8]], one: usize) -> usize {
+    let is_contradicted = |(at, byte): &(usize, &u8)| {
+        let mut rest = (0..copies.len()).filter(|of| *of != one).map(|of| copies[of].get(*at));
+        rest.next().is_some_and(|first| first != Some(byte) && rest.all(|next| next == first))
+    };
+    copies[one].iter().enumerate().filter(is_contradicted).count()
 }
 
 #[cfg(test)]
@@ -96,7 +109,25 @@ mod tests {
     fn a_sector_is_replaced_only_if_two_others_agree() {
         let block = |sectors: [u8; 3]| sectors.map(|byte| [byte; SECTOR_BYTES]).concat();
         let (mine, others) = (block([1, 2, 3]), [block([7, 8, 3]), block([7, 9, 9])]);
-        assert_eq!(merge_sectors(&mine, &others), block([7, 2, 3]));
-        assert_eq!(merge_sectors(&mine, &others[..1]), mine);
+        for is_free in [false, true] {
+            assert_eq!(merge_sectors(&mine, &others, is_free), block([7, 2, 3]));
+            assert_eq!(merge_sectors(&mine, &others[..1], is_free), mine);
+        }
+    }
+
+    #[test]
+    fn the_synced_rest_of_a_sector_that_was_being_written_survives_one_bad_copy() {
+        let old = vec![1; SECTOR_BYTES];
+        let new = [&[2; 366], &old[366..]].concat();
+        let flipped = [&new[..500], &[9], &new[501..]].concat();
+        for bad in [vec![0; SECTOR_BYTES], flipped] {
+            for place in 0..3 {
+                let mut copies = vec![&old, &new];
+                copies.insert(place, &bad);
+                let merged = merge_sectors(copies[0], &copies[1..], true);
+                assert!(merged == old || merged == new, "the bad copy is at {place}");
+                assert_eq!(&merge_sectors(copies[0], &copies[1..], false), copies[0]);
+            }
+        }
     }
 }

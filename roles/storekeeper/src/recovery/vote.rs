@@ -23,7 +23,6 @@ use super::failure::{Failure, Victim};
 use super::majority::{Verdict, count, merge_sectors, reads_same};
 use super::walk::span;
 use crate::disk::proof::Proof;
-use crate::replication::Replication;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -205,6 +204,11 @@ impl Poll<'_> {
             && self.length(newest).is_some_and(|length| block >= length / BLOCK)
     }
 
+    /// Returns whether clients are told that the writes before this master's time may be lost.
+    fn may_lose_writes(&self) -> bool {
+        self.copies.recovery.replication.view.map().verifier(self.copies.pg()) == self.copies.since
+    }
+
     /// Returns the place of the copy that wins a tie.
     fn preferred(&self, block: u64, digests: &[Digest]) -> Option<usize> {
         if let Voters::InSync(chosen) = self.voters {
@@ -212,7 +216,7 @@ impl Poll<'_> {
         }
         // Under a new verifier, either copy is valid if both disks are good. But recovery turns lost data into holes, and
         // gives damaged data a checksum that fits.
-        let Replication { view, local, .. } = &*self.copies.recovery.replication;
+        let local = &self.copies.recovery.replication.local;
         let is_doubtful = match digests {
             [HOLE_DIGEST, _] => true,
             // A synced block can have a recomputed checksum too, so it still beats a hole.
@@ -220,8 +224,7 @@ impl Poll<'_> {
             [_, _] => local.was_recomputed(self.copies.object, block),
             _ => return None,
         };
-        let is_free = view.map().verifier(self.copies.pg()) == self.copies.since
-            && self.sequence(0) == self.sequence(1);
+        let is_free = self.may_lose_writes() && self.sequence(0) == self.sequence(1);
         (is_doubtful && is_free && !mutant!("recovered-block-wins-a-tie")).then_some(1)
     }
 
@@ -326,7 +329,7 @@ impl Poll<'_> {
         for at in &places {
             blocks.push(self.copies.fetch(self.ballots[*at].node, &bytes).await?);
         }
-        let merged = merge_sectors(&blocks[0], &blocks[1..]);
+        let merged = merge_sectors(&blocks[0], &blocks[1..], self.may_lose_writes());
         if merged == blocks[0] {
             return Ok(());
         }
