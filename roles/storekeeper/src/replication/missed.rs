@@ -48,10 +48,7 @@ impl Missed {
     fn add_around(&mut self, inode: InodeId, bytes: Range<u64>) {
         let start = bytes.start / REGION_BYTES * REGION_BYTES;
         let end = bytes.end.div_ceil(REGION_BYTES).saturating_mul(REGION_BYTES);
-        self.add_bytes(
-            inode,
-            if bytes.is_empty() { ALL_BYTES } else { start..end.min(ALL_BYTES.end) },
-        );
+        self.add_bytes(inode, if bytes.is_empty() { ALL_BYTES } else { start..end });
     }
 
     /// Adds bytes of a file.
