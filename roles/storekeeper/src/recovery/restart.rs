@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 
 use futures::StreamExt;
 use futures::future::try_join_all;
-use ministry_types::{Epoch, ObjectId, PgId, mutant};
+use ministry_types::{Epoch, NodeId, ObjectId, PgId, mutant};
 
 use super::failure::Failure;
 use super::levelling::Levelling;
@@ -67,7 +67,10 @@ pub(super) async fn verify(recovery: &Recovery, pg: PgId, since: Epoch) -> Resul
     if !may_vote {
         return Ok(());
     }
-    if view.map().pgs.get(pg).is_some_and(|group| group.members.len() > voters.len() + 1) {
+    // This master is the witness only of the members that have left now. Any other is compared in full.
+    let misses_it =
+        |node: &NodeId| !voters.contains(node) && (recovery.departures)(pg, *node) == Some(since);
+    if view.map().pgs.get(pg).is_some_and(|group| group.away.keys().any(misses_it)) {
         changes.note_taken(pg, uncertain.clone(), view.standing(pg));
     }
     let mut files = uncertain.files(usize::MAX);
