@@ -231,15 +231,17 @@ impl Return<'_> {
     }
 
     /// Returns the files that must be compared again before the last step. `None`: another member is about to become the
-    /// first slave.
+    /// first slave. If that takes too long, its return fails.
     fn begin_flush(&self, waits_since: &mut Option<Instant>) -> Option<Vec<InodeId>> {
         let Replication { groups, dirty, changes, .. } = &*self.recovery.replication;
         let must_be_first = self.was_alone.load(Ordering::Relaxed)
-            && waits_since.is_none_or(|since| since.elapsed() < FIRST_SLAVE_AWAITED_FOR)
             && (waits_since.is_some() || !dirty.regions(changes, self.pg).is_empty());
         let refused = groups.flush(self.pg, self.node, must_be_first);
-        if refused.is_none() {
-            waits_since.get_or_insert_with(Instant::now);
+        if refused.is_none()
+            && waits_since.get_or_insert_with(Instant::now).elapsed() >= FIRST_SLAVE_AWAITED_FOR
+        {
+            groups.fail_levelled(self.pg, "another member has waited too long for it");
+            *waits_since = Some(Instant::now());
         }
         refused
     }

@@ -150,8 +150,9 @@ impl Groups {
     /// that must be compared again before that. `None`: it must be the first slave, and another member is ahead of it.
     pub fn flush(&self, pg: PgId, node: NodeId, must_be_first: bool) -> Option<Vec<InodeId>> {
         self.change(|state| {
-            if must_be_first && (state.has_levelled_member(pg) || self.view.standing(pg).has_slave)
-            {
+            // The president may have accepted an offer before it was withdrawn.
+            let is_overtaken = state.joining(pg).any(|(_, stage)| stage != Stage::Levelling);
+            if must_be_first && (is_overtaken || self.view.standing(pg).has_slave) {
                 return None;
             }
             let refused =
@@ -176,7 +177,7 @@ impl Groups {
 
     /// Returns whether a returning member is equal to this master, and will soon be in sync.
     pub fn has_levelled_member(&self, pg: PgId) -> bool {
-        self.state.lock().has_levelled_member(pg)
+        self.state.lock().levelled(pg).next().is_some()
     }
 
     /// Returns the process of a member that is being brought up to date.
@@ -334,6 +335,12 @@ impl Groups {
         });
     }
 
+    /// As [`Groups::fail_joining`], for each member that is equal to this master, but not in sync yet.
+    pub fn fail_levelled(&self, pg: PgId, reason: &str) {
+        let levelled = Vec::from_iter(self.state.lock().levelled(pg));
+        levelled.into_iter().for_each(|node| self.fail_joining(pg, node, reason));
+    }
+
     /// A member runs as this process. If another one was being brought up to date, that has failed.
     pub(super) fn note_process(&self, node: NodeId, incarnation: Incarnation) {
         let is_other = |(key, joining): (&(PgId, NodeId), &Joining)| {
@@ -483,8 +490,9 @@ impl Groups {
 }
 
 impl State {
-    fn has_levelled_member(&self, pg: PgId) -> bool {
-        self.joining(pg).any(|(_, stage)| matches!(stage, Stage::Flushing | Stage::Offered))
+    fn levelled(&self, pg: PgId) -> impl Iterator<Item = NodeId> {
+        let is_levelled = |stage| matches!(stage, Stage::Flushing | Stage::Offered);
+        self.joining(pg).filter_map(move |(node, stage)| is_levelled(stage).then_some(node))
     }
 
     /// Does nothing if the member has failed in the meantime.

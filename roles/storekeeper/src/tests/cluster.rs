@@ -404,13 +404,18 @@ impl Cluster {
         let map = self.map.clone();
         let governing = tokio::spawn(async move {
             loop {
-                if president.decide(&network.nodes.lock()) {
+                if president.is_governing() && president.decide(&network.nodes.lock()) {
                     map.send_replace(Arc::new(president.map()));
                 }
                 sleep(Duration::from_millis(20)).await;
             }
         });
         self.network.tasks.lock().push(governing);
+    }
+
+    /// Lets the president decide nothing until the next [`Cluster::govern`].
+    pub(super) fn suspend_president(&self) {
+        self.president.is_governing.store(false, Ordering::Relaxed);
     }
 
     /// Kills the process of a node: its memory is lost, its disk remains.

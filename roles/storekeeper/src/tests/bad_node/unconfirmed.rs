@@ -107,3 +107,20 @@ async fn the_member_with_the_last_write_repairs_a_block_that_both_others_lack() 
     bench.start(2).await;
     bench.assert_read().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_wait_is_so_long_that_both_members_return_on_the_word_of_a_lone_master() {
+    let mut bench = Bench::new().await;
+    bench.strand_master(Wrong::Older).await;
+    bench.cluster.suspend_president();
+    for member in [1, 2] {
+        bench.cluster.launch(bench.members[member]);
+        sleep(10 * REST).await;
+    }
+    assert_eq!(bench.cluster.map.borrow().pgs.groups[0].in_sync.len(), 1);
+    bench.cluster.govern();
+    sleep(2 * REST).await;
+    bench.cluster.until_whole().await;
+    bench.scrub(None).await;
+    assert!(bench.are_right()[2] && !bench.reads_wrongly().await);
+}
