@@ -27,7 +27,7 @@ pub mod node;
 mod node_calls;
 pub mod president;
 mod registration;
-mod registry;
+pub mod registry;
 mod replicas;
 mod reporter;
 mod revival;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use ministry_transport::{Peers, Service, Target};
+use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::check::Probed;
 use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_4};
 use ministry_types::government::ClusterMap;
@@ -47,10 +47,14 @@ impl Owner {
 
     async fn file(&self, inode: InodeId) -> Option<Registered> {
         let ministry = self.ministry;
+        // Before the probe, because the announcement ends when the file gets its content.
+        if self.is_announced(inode).await? {
+            return Some(Registered::Pending);
+        }
         let probed = self.call(WIRE_VERSION_MIN, |node, context| async move {
             node.volume_task(context, ministry, VolumeTask::Probe(vec![inode])).await
         });
-        let TaskReply::Probed(mut found) = probed.await?.ok()? else { return None };
+        let TaskReply::Probed(mut found) = probed.await.ok()?.ok()? else { return None };
         let logged = match found.pop()? {
             Probed::Absent => return Some(Registered::Removed),
             Probed::Found(facts) => facts.truncate_sequence,
@@ -60,8 +64,23 @@ impl Owner {
         let read = self.call(WIRE_VERSION_MIN, |node, context| async move {
             node.attributes(context, ministry, vec![inode]).await
         });
-        let layout = read.await?.pop()?.layout;
-        (layout.truncate_sequence() >= logged).then(|| Registered::Exists(layout.marks().to_vec()))
+        let layout = read.await.ok()?.pop()?.layout;
+        (layout.truncate_sequence() >= logged).then(|| match layout.is_chunked() {
+            true => Registered::Exists(layout.marks().to_vec()),
+            false => Registered::Pending,
+        })
+    }
+
+    async fn is_announced(&self, file: InodeId) -> Option<bool> {
+        let ministry = self.ministry;
+        let asked = self.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
+            node.is_announced(context, ministry, file).await
+        });
+        match asked.await {
+            // An old minister cannot tell. To wait for it would stop a rolling upgrade.
+            Err(CallError::Unsendable { .. }) => Some(false),
+            answer => answer.ok()?.ok(),
+        }
     }
 
     async fn shadow(&self, number: InodeId) -> Option<Registered> {
@@ -70,7 +89,7 @@ impl Owner {
             node.shadows(context, ministry, file).await
         });
         let is_meant = |shadow: &Shadow| file.shadow(shadow.slot) == number;
-        let found = listed.await?.ok()?.into_iter().find(is_meant);
+        let found = listed.await.ok()?.ok()?.into_iter().find(is_meant);
         Some(found.map_or(Registered::Removed, |of| Registered::Exists(vec![of.own_mark()])))
     }
 
@@ -78,11 +97,8 @@ impl Owner {
         &self,
         wire_version: u32,
         request: impl FnOnce(NodeClient, Context) -> F,
-    ) -> Option<R> {
+    ) -> Result<R, CallError> {
         let Owner { peers, minister, .. } = self;
-        peers
-            .call_since(wire_version, *minister, Service::Node, ATTEMPT_TIMEOUT, request)
-            .await
-            .ok()
+        peers.call_since(wire_version, *minister, Service::Node, ATTEMPT_TIMEOUT, request).await
     }
 }

@@ -569,6 +569,11 @@ fn a_quota_accepts_each_call_that_fits_and_no_other() {
 }
 
 #[test]
+fn a_ministry_disowns_no_content_that_is_ahead_of_its_log() {
+    play(Scenario::Registry);
+}
+
+#[test]
 fn young_files_reach_storage_only_beyond_their_limits() {
     play(Scenario::YoungFiles);
 }

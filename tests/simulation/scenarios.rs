@@ -38,6 +38,7 @@ mod quotas;
 mod read_leases;
 mod recoveries;
 mod region_locks;
+mod registry;
 mod removal_burst;
 mod reverted_logs;
 mod revival;
@@ -217,6 +218,8 @@ pub enum Scenario {
     DiffInSplits,
     /// A mount returns from a pause, and uses only one of its ministries.
     ReturningMount,
+    /// A master asks about files whose content is ahead of the log.
+    Registry,
     /// Young files meet their limits, and then all nodes lose power.
     YoungFiles,
     /// The minister fails with unlogged writes to a young file.
@@ -258,7 +261,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 87] = [
+    const ALL: [Scenario; 88] = [
         Scenario::Generated,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
@@ -327,6 +330,7 @@ impl Scenario {
         Scenario::MovedOrphan,
         Scenario::DiffInSplits,
         Scenario::ReturningMount,
+        Scenario::Registry,
         Scenario::YoungFiles,
         Scenario::YoungFailover,
         Scenario::GrowthAfterSync,
@@ -419,6 +423,7 @@ impl Scenario {
             Scenario::MovedOrphan => "moved-orphan",
             Scenario::DiffInSplits => "diff-in-splits",
             Scenario::ReturningMount => "returning-mount",
+            Scenario::Registry => "registry",
             Scenario::YoungFiles => "young-files",
             Scenario::YoungFailover => "young-failover",
             Scenario::GrowthAfterSync => "growth-after-sync",
@@ -530,6 +535,7 @@ impl Scenario {
             Scenario::MovedOrphan => quota_changes::moved_orphan(run).is_some(),
             Scenario::DiffInSplits => other_ministries::diff(run).is_some(),
             Scenario::ReturningMount => other_ministries::returning_mount(run).is_some(),
+            Scenario::Registry => registry::play(run).is_some(),
             Scenario::YoungFiles => young_files::limits(run),
             Scenario::YoungFailover => young_files::failover(run),
             Scenario::GrowthAfterSync => young_files::growth_after_a_sync(run),

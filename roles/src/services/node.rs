@@ -309,6 +309,16 @@ impl Node for NodeService {
         Box::pin(async { replica.await_minister().await?.shadows(file).await }).await
     }
 
+    async fn is_announced(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        file: InodeId,
+    ) -> Result<bool, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.is_announced(file).await }).await
+    }
+
     async fn checkup(
         self,
         _: Context,

@@ -77,6 +77,16 @@ impl Namespace {
         Ok(record.is_some_and(|of| of.attributes.layout == Layout::Inline && of.data_end == 0))
     }
 
+    /// Returns whether storage may have content for this number that the log has not given to a file yet.
+    pub fn is_announced(&self, state: &dyn KvRead, inode: InodeId) -> Result<bool, KvError> {
+        let mut is_announced = false;
+        self.records(state).each(&self.keys.all_staged(), |key, _| {
+            is_announced = read_number(key)? == inode.0;
+            Ok(if is_announced { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        Ok(is_announced)
+    }
+
     /// Returns the content of a staged file.
     pub fn staged_content(
         &self,

@@ -458,4 +458,7 @@ pub trait Node {
     async fn snapshot_task(ministry: MinistryId, task: SnapshotTask) -> Result<(), String>;
     /// From a master of file data to a minister: returns the shadows of a file. Since wire version 33.
     async fn shadows(ministry: MinistryId, file: InodeId) -> Result<Vec<Shadow>, Refusal>;
+    /// From a master of file data to a minister: returns whether a client has announced staged content for this number. Since
+    /// wire version 33.
+    async fn is_announced(ministry: MinistryId, file: InodeId) -> Result<bool, Refusal>;
 }

@@ -24,6 +24,12 @@ impl Minister {
         self.scan(move |namespace, state| namespace.probe(state, &probes)).await
     }
 
+    /// Returns whether a client has announced staged content for this number, and has not sent its writes yet.
+    pub async fn is_announced(&self, file: InodeId) -> Result<bool, Refusal> {
+        self.linearize().await?;
+        self.scan(move |namespace, state| namespace.is_announced(state, file)).await
+    }
+
     /// Returns the shadows of a file.
     pub async fn shadows(&self, file: InodeId) -> Result<Vec<Shadow>, Refusal> {
         self.linearize().await?;

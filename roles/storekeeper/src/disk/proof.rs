@@ -17,12 +17,22 @@ pub enum Registered {
     Removed,
     /// It has one with these truncate marks: the newest, and all that storage has not confirmed.
     Exists(Vec<TruncateMark>),
+    /// The file is staged or inline. A client stores such content first, and the log learns its mark afterwards.
+    Pending,
 }
 
 impl Registered {
+    /// Returns the highest truncate sequence that a right copy can have. `None`: there is no right copy.
     fn sequence(&self) -> Option<u64> {
-        let Registered::Exists(marks) = self else { return None };
-        Some(marks.last().map_or(0, |mark| mark.sequence))
+        match self {
+            Registered::Removed => None,
+            Registered::Exists(marks) => Some(marks.last().map_or(0, |mark| mark.sequence)),
+            Registered::Pending => Some(u64::MAX),
+        }
+    }
+
+    pub fn into_marks(self) -> Vec<TruncateMark> {
+        if let Registered::Exists(marks) = self { marks } else { Vec::new() }
     }
 }
 
@@ -127,6 +137,7 @@ mod tests {
         for (object, logged, is_removed, is_unlogged) in [
             (file, Registered::Removed, true, true),
             (file, Registered::Exists(Vec::new()), false, true),
+            (file, Registered::Pending, false, false),
             (file, at(4), false, true),
             (file, at(5), false, false),
             (file, at(6), false, false),

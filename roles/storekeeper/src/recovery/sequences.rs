@@ -16,7 +16,7 @@ use ministry_types::{NodeId, TruncateMark};
 use super::copies::Copies;
 use super::destruction;
 use super::failure::Failure;
-use crate::disk::proof::{Proof, Registered};
+use crate::disk::proof::Proof;
 
 /// Returns the proof with which a member that has the sequence `theirs` can step back to that of the master. `None`: the
 /// master has made the truncations instead.
@@ -59,8 +59,8 @@ async fn raise(
 ) -> Result<Option<Proof>, Failure> {
     let logged = copies.registered().await?;
     let proof = Proof::of_unlogged(copies.object, sequence, &logged);
-    if let (None, Registered::Exists(marks)) = (proof, logged) {
-        let marks = marks_up_to(marks, sequence);
+    if proof.is_none() {
+        let marks = marks_up_to(logged.into_marks(), sequence);
         for node in behind {
             copies.truncate(*node, &marks).await?;
         }
@@ -72,7 +72,7 @@ async fn raise(
 fn marks_up_to(mut marks: Vec<TruncateMark>, sequence: u64) -> Vec<TruncateMark> {
     marks.retain(|mark| mark.sequence <= sequence);
     if marks.last().is_none_or(|last| last.sequence < sequence) {
-        // The ministry drops a mark when it has nothing more to cut at any good copy.
+        // The ministry drops a mark when it has nothing more to cut at any good copy. Pending content gets its cut later.
         marks.push(TruncateMark { sequence, size: FILE_BYTES_MAX });
     }
     marks

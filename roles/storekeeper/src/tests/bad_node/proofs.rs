@@ -126,3 +126,26 @@ async fn a_member_that_has_lost_an_object_is_named_although_it_has_missed_a_writ
         assert_eq!(bench.named(), Vec::from_iter((!is_new).then_some(2)));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn content_that_is_ahead_of_the_log_outlasts_a_master_that_has_lost_it() {
+    let mut bench = Bench::new().await;
+    bench.cluster.register(bench.object.inode, Registered::Pending);
+    bench.restart_master_without_its_object(None).await;
+    bench.assert_read().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn content_that_is_ahead_of_the_log_outlasts_a_master_with_an_earlier_mark() {
+    let mut bench = Bench::new().await;
+    bench.rewrite().await;
+    bench.cluster.register(bench.object.inode, Registered::Pending);
+    bench.shut_down(&[2]).await;
+    bench.shut_down(&[0, 1]).await;
+    bench.put_back(0, &bench.earlier[0]);
+    bench.launch(&[0, 1]);
+    sleep(REST).await;
+    bench.start(2).await;
+    bench.scrub(None).await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
