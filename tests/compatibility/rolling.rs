@@ -175,9 +175,7 @@ impl Upgrade {
         let held = File::create_new(old).unwrap();
         held.lock().unwrap();
         held.write_all_at(b"before", 0).unwrap();
-        self.cluster.use_programs(&self.sides[NEW].programs);
-        let upgrade =
-            self.cluster.plain_ctl().args(["mount", "--upgrade"]).arg(&self.sides[OLD].writing);
+        let upgrade = self.hand_over(OLD, NEW);
         self.step("an old mount gets the new program", |_, _| drop(upgrade.ok()));
         held.write_all_at(b" and after", 6).unwrap();
         let other = File::open(&new).unwrap();
@@ -185,6 +183,33 @@ impl Upgrade {
         drop(held);
         other.lock().unwrap();
         assert_eq!(fs::read_to_string(new).unwrap(), "before and after");
+        self.verify_requests(OLD);
+    }
+
+    /// The old program takes back the mount that it has started, and leaves a new one unharmed.
+    fn roll_mounts_back(&mut self) {
+        let refused = self.hand_over(NEW, OLD).fails();
+        assert!(refused.err.contains("mount again"), "{refused}");
+        self.verify_requests(NEW);
+        self.hand_over(OLD, OLD).ok();
+        self.verify_requests(OLD);
+    }
+
+    fn hand_over(&mut self, mount: usize, program: usize) -> Program {
+        self.cluster.use_programs(&self.sides[program].programs);
+        self.cluster.plain_ctl().args(["mount", "--upgrade"]).arg(&self.sides[mount].writing)
+    }
+
+    /// Makes the requests whose layout differs between the mounts of the two releases.
+    fn verify_requests(&self, side: usize) {
+        let script = r#"
+            seq 50000 > source; setfattr -n user.colour -v green source; setfacl -m u:7:r source
+            test "$(getfattr --only-values -n user.colour "$B/source")" = green
+            getfacl -n "$B/source" | grep -x user:7:r--
+            python3 -c 'while __import__("os").copy_file_range(0, 1, 1 << 33): pass' < source > copy
+            seq 50000 | cmp - "$B/copy"; rm source copy"#;
+        let Side { writing, reading, .. } = &self.sides[side];
+        Program::script(script).dir(writing).env("B", reading).ok();
     }
 
     fn await_state(&self, state: &str, level: u32) -> Value {
@@ -249,6 +274,7 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
     upgrade.delete_snapshot("mixed");
     upgrade.upgrade_old_mount();
     [OLD, NEW].into_iter().for_each(|side| upgrade.verify_snapshots(side));
+    upgrade.roll_mounts_back();
 
     let Upgrade { cluster, sides, loads, .. } = &mut upgrade;
     cluster.use_programs(&sides[NEW].programs);

@@ -5,6 +5,7 @@
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
+use ministry_tests::mount::OWN_PID_NAMESPACE;
 use ministry_tests::{Cluster, Ended, Program};
 
 use crate::{errno, healthy};
@@ -253,5 +254,22 @@ fn get(file: &Path, name: &str, room: usize) -> std::io::Result<Vec<u8>> {
             Ok(value)
         }
         Err(_) => Err(std::io::Error::last_os_error()),
+    }
+}
+
+#[test]
+fn only_the_list_of_a_member_keeps_the_set_gid_bit_from_another_pid_namespace() {
+    let mut cluster = Cluster::light(1);
+    // This grant drops the capabilities that the mount gives to its callers.
+    cluster.new_client_with("client-2", &["--root-squash"]);
+    let path = cluster.mount(0).join("f");
+    for _ in 0..2 {
+        let blind = cluster.add_mount_with(OWN_PID_NAMESPACE);
+        for (groups, expected) in [(&[TEAM][..], 0o2755), (&[], 0o755)] {
+            file(&path, USER, TEAM, 0o2755);
+            may(cluster.mount(blind), USER, groups, "setfacl -m u:1001:r f");
+            assert_eq!(mode(&path), expected, "mount {blind}, groups {groups:?}");
+            std::fs::remove_file(&path).unwrap();
+        }
     }
 }

@@ -243,6 +243,9 @@ fn flags_are_kept_by_the_kernel_and_changed_by_remount() {
             fails_with 'Permission denied' \"$mnt/program\"
             mount -o remount,exec \"$mnt\"; \"$mnt/program\"
             fails_with 'Permission denied' as_user ls \"$mnt\"
+            # Another user may still write and close a file that it has inherited.
+            as_user /bin/echo text > \"$mnt/inherited\"; grep -x text \"$other/inherited\"
+            rm \"$mnt/inherited\"
             umount \"$mnt\"
             mounted / allow_suid,allow_dev,max_background=16,read_ahead=256,readdirplus
             shown | fails grep -E 'nosuid|nodev'

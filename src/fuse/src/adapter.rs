@@ -216,13 +216,24 @@ impl Adapter {
         Ok(attributes)
     }
 
-    /// Returns the caller for the change of an extended attribute.
+    /// Returns the caller for a new access control list, so that the set-group-ID bit fares as the kernel says.
+    pub(crate) fn acl_caller(&self, who: Requester, inode: InodeId, ends_set_gid: bool) -> Caller {
+        if ends_set_gid {
+            let others = Capabilities::ALL.without(Capabilities::FSETID);
+            return who.caller_without_groups().with_capabilities(others);
+        }
+        // The grant may drop the capability, but not the group.
+        who.also_in(self.known_inodes.as_removed(inode).map(|last| last.gid)).caller()
+    }
+
+    /// Returns the caller for any other change of an extended attribute.
     pub(crate) fn xattr_caller(&self, who: Requester, inode: InodeId, name: &[u8]) -> Caller {
         // The kernel does not know what these do.
         if name.starts_with(VIRTUAL_XATTR_PREFIX) || !who.is_checked() {
             return who.own_caller();
         }
-        // Nor does it say whether a new list ends a set-group-ID bit. That of a directory gives no rights.
+        // Without `FUSE_SETXATTR_EXT`, it does not say whether a new list ends a set-group-ID bit.
+        // That of a directory gives no rights.
         let (own, last) = (who.own_caller(), self.known_inodes.as_removed(inode));
         let is_harmless = |of: Attributes| {
             own.in_group(of.gid) || (own.has_unknown_groups() && of.kind == FileKind::Directory)
@@ -403,18 +414,15 @@ impl Adapter {
         &self,
         inode: InodeId,
         number: Number,
-        offset: i64,
-        whence: i32,
-    ) -> Result<Option<i64>, Failure> {
-        let hole = convert::seeks_hole(whence)?;
-        let Ok(offset) = u64::try_from(offset) else { return Ok(None) };
-        let found = match self.snapshots.find(inode) {
+        offset: u64,
+        hole: bool,
+    ) -> Result<Option<u64>, Failure> {
+        Ok(match self.snapshots.find(inode) {
             Some(_) => self.seek_node(number, offset, hole).await?,
             None => {
                 self.client.seek(&self.open_file(inode, number, false)?.file, offset, hole).await?
             }
-        };
-        Ok(found.and_then(|offset| i64::try_from(offset).ok()))
+        })
     }
 
     /// Copies data from file to file. May copy fewer bytes than requested.
@@ -424,18 +432,18 @@ impl Adapter {
         (source, source_number, from): (InodeId, Number, u64),
         (target, target_number, to): (InodeId, Number, u64),
         length: u64,
-    ) -> Result<u32, Failure> {
+    ) -> Result<u64, Failure> {
         let _change = (self.timeouts.change(target), self.shared.change(target));
         let source = self.open_file(source, source_number, false)?;
         let target = self.open_file(target, target_number, true)?;
         target.check_place(false)?;
         let file = target.file.clone().on_behalf_of(writer.own_caller());
-        // The reply has 32 bits for the length.
-        let length = length.min(u64::from(u32::MAX));
+        // The request has a deadline, and the kernel may ask for any length.
+        let length = length.min(4 << 30);
         let copied = self.client.copy_range((&source.file, from), (&file, to), length).await?;
         self.pages.replaced(file.inode(), to..to + copied, true).await;
         self.sync_if_wanted(&target).await?;
-        Ok(u32::try_from(copied).unwrap_or(u32::MAX))
+        Ok(copied)
     }
 
     /// Syncs a change that is not a write, if the file was opened as synchronous. The kernel

@@ -19,6 +19,7 @@
 //! * Locks (`FUSE_POSIX_LOCKS`, `FUSE_FLOCK_LOCKS`): the ministry keeps them instead of the kernel,
 //!   because they hold across all mounts.
 //! * `FUSE_POSIX_ACL` only where the kernel is to check permissions. It implies `default_permissions`.
+//!   With `FUSE_SETXATTR_EXT`, the kernel then also says whether a new list ends a set-group-ID bit.
 //!
 //! Not selected: `O_TRUNC` as part of the open (the kernel sends a `setattr` after it), and `readdirplus` (with
 //! timeouts of 0, the kernel fetches all attributes again).
@@ -32,8 +33,9 @@ use crate::options::{IoMode, Permissions};
 /// Maximum size of a write: one frame of the data path.
 const WRITE_BYTES_MAX: u32 = ministry_types::limits::DATA_FRAME_BYTES_MAX as u32;
 
-/// Asks for `FUSE_SYNCFS`. Kernels up to 7.3 do not offer it, and fuser has no name for it.
-const FUSE_HAS_SYNCFS: InitFlags = InitFlags::from_bits_retain(1 << 44);
+/// Offsets of fields in the reply to `FUSE_INIT`, with its header. Each has four bytes.
+const MINOR_AT: usize = 20;
+const FLAGS_AT: [usize; 2] = [28, 48];
 
 /// Capabilities that mount options can change.
 #[derive(Debug, Clone, Copy)]
@@ -43,6 +45,8 @@ pub(crate) struct Tuning {
     pub(crate) threads: usize,
     pub(crate) io: IoMode,
     pub(crate) permissions: Permissions,
+    /// For a later process: what the first one has selected. Some flags change the layout of requests.
+    pub(crate) inherited: Option<InitFlags>,
 }
 
 fn wanted(tuning: &Tuning) -> InitFlags {
@@ -57,7 +61,8 @@ fn wanted(tuning: &Tuning) -> InitFlags {
         | InitFlags::FUSE_FLOCK_LOCKS
         | InitFlags::FUSE_HANDLE_KILLPRIV_V2
         | InitFlags::FUSE_DONT_MASK
-        | FUSE_HAS_SYNCFS
+        | InitFlags::FUSE_HAS_SYNCFS
+        | InitFlags::FUSE_SETXATTR_EXT
         | InitFlags::FUSE_EXPORT_SUPPORT;
     flags.set(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP, tuning.io != IoMode::Buffered);
     flags.set(
@@ -68,8 +73,8 @@ fn wanted(tuning: &Tuning) -> InitFlags {
     flags
 }
 
-/// Selects capabilities. Leaves out those that an older kernel does not support.
-pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) -> io::Result<()> {
+/// Selects and returns capabilities. Leaves out those that an older kernel does not support.
+pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) -> io::Result<InitFlags> {
     // Without these, nobody would check permissions.
     let needed = wanted(tuning) & (InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_ALLOW_IDMAP);
     config
@@ -80,6 +85,10 @@ pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) -> io::Resul
             tracing::debug!(?flag, "the kernel does not support this capability");
         }
     }
+    let offered = config.capabilities();
+    let agreed = wanted(tuning) & tuning.inherited.unwrap_or(offered);
+    // This includes what fuser selects by default.
+    config.remove_capabilities(offered.difference(agreed | needed));
     // If a value is not accepted, each of these returns the nearest one that is.
     if let Err(nearest) = config.set_max_write(WRITE_BYTES_MAX) {
         let _ = config.set_max_write(nearest);
@@ -90,12 +99,26 @@ pub(crate) fn negotiate(config: &mut KernelConfig, tuning: &Tuning) -> io::Resul
     if let Err(nearest) = config.set_max_background(tuning.max_background) {
         let _ = config.set_max_background(nearest);
     }
-    Ok(())
+    Ok(agreed)
+}
+
+/// Returns the flags in a reply to `FUSE_INIT`, or `None` if there is no reply.
+pub(crate) fn flags_of(reply: &[u8]) -> Option<InitFlags> {
+    let [low, high] = FLAGS_AT.map(|at| Some(u32::from_ne_bytes(*reply.get(at..)?.first_chunk()?)));
+    Some(InitFlags::from_bits_retain(u64::from(low?) | u64::from(high.unwrap_or(0)) << 32))
+}
+
+/// Compares two replies to `FUSE_INIT`. The minor version does not count, because flags select all recent features.
+pub(crate) fn are_equivalent(one: &[u8], other: &[u8]) -> bool {
+    let rest = MINOR_AT + 4;
+    one.len() >= rest
+        && one.get(..MINOR_AT) == other.get(..MINOR_AT)
+        && one.get(rest..) == other.get(rest..)
 }
 
 /// Returns whether reads and writes use the page cache, and logs what is weaker than usual.
-pub(crate) fn is_buffered(offered: InitFlags, io: IoMode) -> bool {
-    if offered.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) && io != IoMode::Buffered {
+pub(crate) fn is_buffered(agreed: InitFlags, io: IoMode) -> bool {
+    if agreed.contains(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP) && io != IoMode::Buffered {
         return false;
     }
     if io == IoMode::Direct {
@@ -112,6 +135,55 @@ pub(crate) fn is_buffered(offered: InitFlags, io: IoMode) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mount::replay::Replay;
+
+    impl fuser::Filesystem for Tuning {
+        fn init(&mut self, _: &fuser::Request, config: &mut KernelConfig) -> io::Result<()> {
+            negotiate(config, self).map(drop)
+        }
+    }
+
+    /// Returns fuser's reply to a kernel that offers everything.
+    fn reply(inherited: Option<InitFlags>) -> Vec<u8> {
+        let mut init = [0; 26];
+        init[..3].copy_from_slice(&[104, 26, 2]);
+        init[10..15].copy_from_slice(&[7, 45, 1 << 17, u32::MAX, u32::MAX]);
+        let init = init.map(u32::to_ne_bytes).concat();
+        let tuning = Tuning {
+            max_background: 64,
+            threads: 1,
+            io: IoMode::Auto,
+            permissions: Permissions::Kernel,
+            inherited,
+        };
+        Replay::begin(tuning, &init, fuser::SessionACL::All, 1).unwrap().2
+    }
+
+    #[test]
+    fn a_later_process_selects_only_what_the_first_one_has() {
+        let all = flags_of(&reply(None)).unwrap();
+        for newer in [InitFlags::FUSE_SETXATTR_EXT, InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP] {
+            assert!(all.contains(newer));
+            assert_eq!(flags_of(&reply(Some(all - newer))), Some(all - newer));
+        }
+        // These replies differ from the saved ones, so the process refuses.
+        for unfit in [all - InitFlags::FUSE_POSIX_ACL, all | InitFlags::FUSE_WRITEBACK_CACHE] {
+            assert_eq!(flags_of(&reply(Some(unfit))), Some(all));
+        }
+        assert_eq!(flags_of(&[]), None);
+    }
+
+    #[test]
+    fn replies_may_differ_only_in_the_minor_version() {
+        let own = reply(None);
+        assert_eq!(own[16..20], 7u32.to_ne_bytes(), "the minor version follows the major one");
+        for at in 0..own.len() {
+            let mut other = own.clone();
+            other[at] ^= 1;
+            assert_eq!(are_equivalent(&own, &other), (20..24).contains(&at), "byte {at}");
+            assert!(!are_equivalent(&own, &own[..at]) && !are_equivalent(&own[..at], &own));
+        }
+    }
 
     #[test]
     fn a_kernel_that_cannot_map_direct_files_gets_buffered_ones() {
@@ -128,6 +200,7 @@ mod tests {
             threads: 2,
             io: IoMode::Auto,
             permissions: Permissions::Minister,
+            inherited: None,
         });
         assert!(flags.contains(InitFlags::FUSE_AUTO_INVAL_DATA));
         let never = InitFlags::FUSE_WRITEBACK_CACHE
@@ -146,6 +219,7 @@ mod tests {
             threads: 2,
             io: IoMode::Auto,
             permissions: Permissions::Minister,
+            inherited: None,
         });
         assert!(flags.contains(InitFlags::FUSE_DONT_MASK | InitFlags::FUSE_EXPORT_SUPPORT));
         assert!(!flags.contains(InitFlags::FUSE_POSIX_ACL), "the kernel would judge");
@@ -158,6 +232,7 @@ mod tests {
             threads: 2,
             io: IoMode::Auto,
             permissions: Permissions::Minister,
+            inherited: None,
         });
         assert!(flags.contains(InitFlags::FUSE_POSIX_LOCKS | InitFlags::FUSE_FLOCK_LOCKS));
     }

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use fuser::{FileAttr, FileType, INodeNo, RenameFlags, TimeOrNow};
+use fuser::{FileAttr, FileType, INodeNo, Mode, RenameFlags, TimeOrNow};
 use ministry_client::NewMode;
 use ministry_types::operations::{RenameMode, SetAttributes, SetTime, XattrMode};
 use ministry_types::quota::QuotaStatus;
@@ -114,8 +114,8 @@ pub(crate) fn set_attributes(fields: SetFields, writable_handle: bool) -> SetAtt
 
 /// Returns the requested mode of a new file. It includes the umask, because only the minister knows
 /// whether the directory has a default access control list, which overrides it.
-pub(crate) fn new_mode(mode: u32, umask: u32) -> NewMode {
-    NewMode { permissions: mode & PERMISSION_BITS, umask: umask & 0o777 }
+pub(crate) fn new_mode(mode: Mode, umask: Mode) -> NewMode {
+    NewMode { permissions: mode.bits().into(), umask: u32::from(umask.bits()) & 0o777 }
 }
 
 /// Flags of an open request.
@@ -276,15 +276,6 @@ pub(crate) fn space_change(mode: i32) -> Result<(SpaceChange, bool), FsError> {
     }
 }
 
-/// Returns whether `lseek` searches for a hole. Otherwise it searches for data.
-pub(crate) fn seeks_hole(whence: i32) -> Result<bool, FsError> {
-    match whence {
-        libc::SEEK_HOLE => Ok(true),
-        libc::SEEK_DATA => Ok(false),
-        _ => Err(FsError::Invalid),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use ministry_types::Layout;
@@ -389,8 +380,9 @@ mod tests {
     #[test]
     fn mode_and_umask_go_to_the_minister_apart() {
         let mode = |permissions, umask| NewMode { permissions, umask };
-        assert_eq!(new_mode(0o100_666, 0o022), mode(0o666, 0o022));
-        assert_eq!(new_mode(0o1777, 0), mode(0o1777, 0));
+        let bits = Mode::from_bits_truncate;
+        assert_eq!(new_mode(bits(0o666), bits(0o022)), mode(0o666, 0o022));
+        assert_eq!(new_mode(bits(0o1777), bits(0)), mode(0o1777, 0));
     }
 
     #[test]
@@ -442,6 +434,5 @@ mod tests {
         for mode in others.into_iter().chain([libc::FALLOC_FL_UNSHARE_RANGE, zero | punch]) {
             assert_eq!(space_change(mode), Err(FsError::NotSupported), "{mode}");
         }
-        assert_eq!(seeks_hole(libc::SEEK_CUR), Err(FsError::Invalid));
     }
 }

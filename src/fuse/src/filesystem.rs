@@ -15,15 +15,15 @@ use std::io::IoSlice;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags,
-    INodeNo, IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, PollEvents, PollFlags,
-    PollNotifier, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx,
-    ReplyWrite, ReplyXattr, Request, RequestId, StatxAttr, StatxMask, TimeOrNow, WriteFlags,
+    AccessFlags, CopyFileRangeFlags, Errno, FallocateFlags, FileHandle, FileType, Filesystem,
+    FopenFlags, INodeNo, InitFlags, IoctlFlags, KernelConfig, LockOwner, LockType, Mode, OpenFlags,
+    Owner, PollEvents, PollNotifier, RenameFlags, ReplyAttr, ReplyCopyFileRange, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek,
+    ReplyOpen, ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, RequestId,
+    SecurityContext, SetAttr, StatxAttr, StatxMask, Whence, WriteFlags, XattrFlags,
 };
 use ministry_client::{NewMode, NewObject};
 use ministry_types::coordination::REPLACE_XATTR;
@@ -67,10 +67,10 @@ fn owned(name: &OsStr) -> Vec<u8> {
 
 impl Filesystem for MinistryFilesystem {
     fn init(&mut self, _req: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
-        capabilities::negotiate(config, &self.tuning)?;
-        self.adapter
-            .pages
-            .set_buffered(capabilities::is_buffered(config.capabilities(), self.tuning.io));
+        let agreed = capabilities::negotiate(config, &self.tuning)?;
+        self.adapter.pages.set_buffered(capabilities::is_buffered(agreed, self.tuning.io));
+        self.kernel_judges_set_gid =
+            agreed.contains(InitFlags::FUSE_POSIX_ACL | InitFlags::FUSE_SETXATTR_EXT);
         Ok(())
     }
 
@@ -106,7 +106,6 @@ impl Filesystem for MinistryFilesystem {
         req: &Request,
         ino: INodeNo,
         _fh: Option<FileHandle>,
-        _flags: u32,
         _mask: StatxMask,
         reply: ReplyStatx,
     ) {
@@ -121,23 +120,15 @@ impl Filesystem for MinistryFilesystem {
         &self,
         req: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         clears_set_ids: bool,
         reply: ReplyAttr,
     ) {
         let call = self.call("setattr", req, ino);
         let (who, inode) = (self.who(req, call.inode), self.inode(ino));
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
+        let mode = mode.map(|mode| mode.bits().into());
         let fields = SetFields { mode, uid, gid, size, atime, mtime, clears_set_ids };
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.set_attributes(who, inode, fields, fh).await?;
@@ -165,15 +156,22 @@ impl Filesystem for MinistryFilesystem {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         rdev: u32,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = FileKind::from_mode(mode)
-            .filter(|kind| !matches!(kind, FileKind::Directory | FileKind::Symlink));
-        let Some(kind) = kind else { return reply.error(Errno::EINVAL) };
+        let kind = match kind {
+            FileType::RegularFile => FileKind::Regular,
+            FileType::NamedPipe => FileKind::Fifo,
+            FileType::Socket => FileKind::Socket,
+            FileType::CharDevice => FileKind::CharDevice,
+            FileType::BlockDevice => FileKind::BlockDevice,
+            FileType::Directory | FileType::Symlink => return reply.error(Errno::EINVAL),
+        };
         let device = u64::from(rdev);
         let NewMode { permissions, umask } = convert::new_mode(mode, umask);
         let new = NewObject { kind, device, umask, ..NewObject::file(permissions) };
@@ -185,9 +183,10 @@ impl Filesystem for MinistryFilesystem {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let NewMode { permissions, umask } = convert::new_mode(mode, umask);
@@ -202,6 +201,7 @@ impl Filesystem for MinistryFilesystem {
         link_name: &OsStr,
         target: &Path,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let new = NewObject::symlink(target.as_os_str().as_bytes());
@@ -277,17 +277,18 @@ impl Filesystem for MinistryFilesystem {
         req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let call = self.call("create", req, parent);
         let (who, parent, name) = (self.who(req, call.inode), self.inode(parent), owned(name));
         let mode = convert::new_mode(mode, umask);
-        let opening = convert::opening(flags);
+        let opening = convert::opening(flags.0);
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.create(who.creating(owner), parent, Some(&name), mode, opening).await
         };
@@ -300,15 +301,16 @@ impl Filesystem for MinistryFilesystem {
         &self,
         req: &Request,
         parent: INodeNo,
-        mode: u32,
-        umask: u32,
-        flags: i32,
+        mode: Mode,
+        umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let (call, who) = (self.call("tmpfile", req, parent), self.who(req, self.inode(parent)));
-        let (mode, opening) = (convert::new_mode(mode, umask), convert::opening(flags));
+        let (mode, opening) = (convert::new_mode(mode, umask), convert::opening(flags.0));
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.create(who.creating(owner), call.inode, None, mode, opening).await
         };
@@ -391,21 +393,20 @@ impl Filesystem for MinistryFilesystem {
         lock_owner: LockOwner,
         start: u64,
         end: u64,
-        typ: i32,
-        pid: u32,
+        typ: LockType,
         reply: ReplyLock,
     ) {
         if self.node(ino).is_some() {
-            return reply.locked(0, 0, libc::F_UNLCK, 0);
+            return reply.locked(0, 0, LockType::Unlock, 0);
         }
         let call = self.call("getlk", req, ino);
         let asked =
-            asked_lock(req, (self.inode(ino), fh, lock_owner), (start, end), (typ, pid, false));
+            asked_lock(req, (self.inode(ino), fh, lock_owner), (start, end), (typ, 0, false));
         let work = move |adapter: Arc<Adapter>| async move { adapter.test_lock(asked).await };
         self.serve(call, reply, work, |reply, held| match held {
-            None => reply.locked(0, 0, libc::F_UNLCK, 0),
+            None => reply.locked(0, 0, LockType::Unlock, 0),
             Some(HeldLock { pid, mode, range, .. }) => {
-                reply.locked(range.first, range.last, locks::word_of(mode), pid);
+                reply.locked(range.first, range.last, locks::type_of(mode), pid);
             }
         });
     }
@@ -418,7 +419,7 @@ impl Filesystem for MinistryFilesystem {
         lock_owner: LockOwner,
         start: u64,
         end: u64,
-        typ: i32,
+        typ: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -434,7 +435,7 @@ impl Filesystem for MinistryFilesystem {
         ino: INodeNo,
         fh: FileHandle,
         lock_owner: LockOwner,
-        typ: i32,
+        typ: LockType,
         pid: u32,
         sleep: bool,
         reply: ReplyEmpty,
@@ -611,23 +612,26 @@ impl Filesystem for MinistryFilesystem {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
         let call = self.call("setxattr", req, ino);
         let (who, inode, name) = (self.who(req, call.inode), self.inode(ino), owned(name));
         let value = Bytes::copy_from_slice(value);
+        let is_judged = self.kernel_judges_set_gid && name == b"system.posix_acl_access";
         self.serve_empty(call, reply, move |adapter| async move {
-            let mode = convert::xattr_mode(flags)?;
+            let mode = convert::xattr_mode(flags.bits())?;
             if name == REPLACE_XATTR {
                 return Box::pin(adapter.replace(&who.own_caller(), inode, &value)).await;
             }
             adapter.timeouts.before_setxattr(inode, &name, &value).await;
-            Ok(adapter
-                .client
-                .setxattr(&adapter.xattr_caller(who, inode, &name), inode, &name, value, mode)
-                .await?)
+            let caller = match is_judged {
+                true => adapter.acl_caller(who, inode, kill_sgid),
+                false => adapter.xattr_caller(who, inode, &name),
+            };
+            Ok(adapter.client.setxattr(&caller, inode, &name, value, mode).await?)
         });
     }
 
@@ -731,9 +735,8 @@ impl Filesystem for MinistryFilesystem {
         _req: &Request,
         _ino: INodeNo,
         _fh: FileHandle,
-        _ph: PollNotifier,
         _events: PollEvents,
-        _flags: PollFlags,
+        _notifier: Option<PollNotifier>,
         reply: ReplyPoll,
     ) {
         reply.error(Errno::ENOSYS);
@@ -746,13 +749,13 @@ impl Filesystem for MinistryFilesystem {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         let call = self.call("fallocate", req, ino);
         let (who, inode) = (self.who(req, call.inode), self.inode(ino));
         self.serve_empty(call, reply, move |adapter| async move {
-            adapter.fallocate(who, inode, fh, offset, length, mode).await
+            adapter.fallocate(who, inode, fh, offset, length, mode.bits()).await
         });
     }
 
@@ -761,14 +764,14 @@ impl Filesystem for MinistryFilesystem {
         req: &Request,
         ino: INodeNo,
         fh: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
         let call = self.call("lseek", req, ino);
         let inode = self.inode(ino);
         let work = move |adapter: Arc<Adapter>| async move {
-            adapter.seek(inode, fh, offset, whence).await
+            adapter.seek(inode, fh, offset, whence == Whence::Hole).await
         };
         self.serve(call, reply, work, |reply, found| match found {
             Some(offset) => reply.offset(offset),
@@ -788,7 +791,7 @@ impl Filesystem for MinistryFilesystem {
         offset_out: u64,
         len: u64,
         _flags: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         // The kernel then copies by itself.
         if self.node(ino_in).is_some() {
@@ -801,7 +804,7 @@ impl Filesystem for MinistryFilesystem {
         let work = move |adapter: Arc<Adapter>| async move {
             adapter.copy_range(who, from, to, len).await
         };
-        self.serve(call, reply, work, |reply, copied| reply.written(copied));
+        self.serve(call, reply, work, |reply, copied| reply.copied(copied));
     }
 }
 
@@ -809,7 +812,7 @@ fn asked_lock(
     req: &Request,
     (inode, handle, owner): (InodeId, FileHandle, LockOwner),
     (first, last): (u64, u64),
-    (word, pid, sleeps): (i32, u32, bool),
+    (typ, pid, sleeps): (LockType, u32, bool),
 ) -> Asked {
     Asked {
         // Locks need no permission: it was checked at open.
@@ -819,7 +822,7 @@ fn asked_lock(
         handle: handle.0,
         owner: ministry_types::locks::LockOwner { number: owner.0, kind: LockKind::Posix },
         range: LockRange { first, last },
-        word,
+        word: locks::word_of(typ),
         pid,
         sleeps,
     }

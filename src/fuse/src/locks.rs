@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use fuser::FileHandle as Number;
+use fuser::{FileHandle as Number, LockType};
 use ministry_client::{LockConflict, LockRequest, WaitFor};
 use ministry_types::locks::{CLOSING_FOR, HeldLock, LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::{Caller, FsError, InodeId};
@@ -61,10 +61,19 @@ pub(crate) struct Asked {
 }
 
 /// Returns the kernel's constant for a mode.
-pub(crate) fn word_of(mode: LockMode) -> i32 {
+pub(crate) fn type_of(mode: LockMode) -> LockType {
     match mode {
-        LockMode::Shared => libc::F_RDLCK,
-        LockMode::Exclusive => libc::F_WRLCK,
+        LockMode::Shared => LockType::Read,
+        LockMode::Exclusive => LockType::Write,
+    }
+}
+
+/// Returns the kernel's number, which is what a mount hands to its next process.
+pub(crate) fn word_of(typ: LockType) -> i32 {
+    match typ {
+        LockType::Read => libc::F_RDLCK,
+        LockType::Write => libc::F_WRLCK,
+        LockType::Unlock => libc::F_UNLCK,
     }
 }
 
@@ -286,9 +295,9 @@ mod tests {
     #[test]
     fn the_words_of_the_kernel_are_translated_both_ways() {
         for mode in [LockMode::Shared, LockMode::Exclusive] {
-            assert_eq!(mode_of(word_of(mode)), Ok(Some(mode)));
+            assert_eq!(mode_of(word_of(type_of(mode))), Ok(Some(mode)));
         }
-        assert_eq!(mode_of(libc::F_UNLCK), Ok(None));
+        assert_eq!(mode_of(word_of(LockType::Unlock)), Ok(None));
         assert!(mode_of(77).is_err());
     }
 }

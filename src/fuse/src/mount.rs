@@ -14,7 +14,7 @@
 //! pages are written back, which the runtime must serve meanwhile. So it runs on a thread for
 //! blocking work.
 
-mod replay;
+pub(crate) mod replay;
 mod standby;
 
 use std::ffi::CString;

@@ -70,7 +70,7 @@ impl Requester {
     }
 
     /// Acts as the owner of a new object, which an id-mapped mount has mapped.
-    pub(crate) fn creating(self, Owner { uid, gid }: Owner) -> Requester {
+    pub(crate) fn creating(self, Owner { uid, gid, .. }: Owner) -> Requester {
         Requester { uid, gid, ..self }
     }
 

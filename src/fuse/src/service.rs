@@ -20,9 +20,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fuser::{
-    Errno, FileHandle, Generation, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx,
-    ReplyWrite, ReplyXattr, Request,
+    Errno, FileHandle, Generation, INodeNo, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
 };
 use ministry_client::trace;
 use ministry_types::operations::Entry;
@@ -114,6 +114,7 @@ macro_rules! refuse {
 
 refuse!(
     ReplyAttr,
+    ReplyCopyFileRange,
     ReplyCreate,
     ReplyData,
     ReplyDirectory,
@@ -166,6 +167,8 @@ pub(crate) struct MinistryFilesystem {
     runtime: Handle,
     observer: Arc<Observer>,
     pub(crate) tuning: Tuning,
+    /// Whether the kernel says if a new access control list ends a set-group-ID bit.
+    pub(crate) kernel_judges_set_gid: bool,
     pub(crate) gate: Arc<Gate>,
     delays: Option<Delays>,
 }
@@ -179,7 +182,15 @@ impl MinistryFilesystem {
         delays: Option<Delays>,
     ) -> Self {
         let gate = Arc::new(Gate::new(tuning.threads, Arc::clone(&adapter.arrivals)));
-        MinistryFilesystem { adapter, runtime, observer, tuning, gate, delays }
+        MinistryFilesystem {
+            adapter,
+            runtime,
+            observer,
+            tuning,
+            kernel_judges_set_gid: false,
+            gate,
+            delays,
+        }
     }
 
     /// Must come before a request has any effect.

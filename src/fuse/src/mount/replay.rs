@@ -18,7 +18,7 @@ const FUSE_SETLKW: u32 = 33;
 const HEADER_BYTES: usize = 40;
 
 #[derive(Debug)]
-pub(super) struct Replay {
+pub(crate) struct Replay {
     socket: OwnedFd,
     /// The descriptor of the session.
     number: RawFd,
@@ -33,7 +33,7 @@ pub(super) fn read_init(from: &OwnedFd) -> io::Result<Vec<u8>> {
 
 impl Replay {
     /// Also returns the session, and its reply to `init`, which the kernel has not got.
-    pub(super) fn begin<F: Filesystem>(
+    pub(crate) fn begin<F: Filesystem>(
         filesystem: F,
         init: &[u8],
         acl: SessionACL,

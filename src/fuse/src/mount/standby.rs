@@ -18,7 +18,7 @@ use super::replay::{self, Replay};
 use super::{Mount, Place, set_read_ahead};
 use crate::adapter::Adapter;
 use crate::arrivals::Arrivals;
-use crate::capabilities::Tuning;
+use crate::capabilities::{self, Tuning};
 use crate::connection::{self, Connection};
 use crate::delays::Delays;
 use crate::gate::Gate;
@@ -116,7 +116,7 @@ impl Standby {
                 "this program needs other features of the kernel: unmount, and mount again",
             )
         };
-        (reply == setup.reply).then_some(standby).ok_or_else(refusal)
+        capabilities::are_equivalent(&reply, &setup.reply).then_some(standby).ok_or_else(refusal)
     }
 
     fn build(
@@ -127,7 +127,9 @@ impl Standby {
         setup: &Setup,
     ) -> io::Result<(Standby, Vec<u8>)> {
         let MountOptions { max_background, threads, io, .. } = *options;
-        let tuning = Tuning { max_background, threads, io, permissions: setup.permissions };
+        let inherited = capabilities::flags_of(&setup.reply);
+        let tuning =
+            Tuning { max_background, threads, io, permissions: setup.permissions, inherited };
         let trust = match setup.permissions {
             Permissions::Auto | Permissions::Minister => Trust::None,
             _ if client.maps_ids() => Trust::Limited([None; 2]),
