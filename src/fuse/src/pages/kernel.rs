@@ -26,6 +26,11 @@ struct Store {
     padding: u32,
 }
 
+pub(super) fn page_bytes() -> u64 {
+    // SAFETY: the call only returns a number, and cannot fail for this name.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as u64 }
+}
+
 /// The connection to the kernel.
 #[derive(Debug)]
 pub(crate) struct Kernel {

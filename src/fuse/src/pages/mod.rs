@@ -94,7 +94,7 @@ impl Pages {
             files: Mutex::default(),
             closed: Mutex::default(),
             caches_reads: level >= KernelCache::Data,
-            twins: Arc::new(Twins::new(mounted).into()),
+            twins: Arc::new(Twins::new(mounted, kernel::page_bytes()).into()),
             is_buffered: AtomicBool::new(false),
             lacked_twins: Once::new(),
         })

@@ -1,4 +1,4 @@
-//! Keeps pages in a local file without a name.
+//! Keeps blocks of pages in a local file without a name.
 //!
 //! # Invariants
 //!
@@ -13,12 +13,12 @@ use ministry_types::mutant;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SystemRandom, generate};
 
-/// The kernel's pages are multiples of this size.
-pub(super) const PAGE: usize = 4096;
+/// The kernel's pages are multiples of this size. A mount hands its twins to the next process in this unit.
+pub(super) const BLOCK: usize = 4096;
 /// The file leaves this much of its file system free.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
-pub(super) type Page = [u8; PAGE];
+pub(super) type Block = [u8; BLOCK];
 
 #[derive(Debug)]
 pub(super) struct Spill {
@@ -48,8 +48,8 @@ impl Spill {
         Ok(Spill { file, key, seals: Vec::new(), free: Vec::new(), writes: 0 })
     }
 
-    /// Returns the slot of the page, or `None` if the disk is too full or fails.
-    pub(super) fn put(&mut self, page: &Page) -> Option<usize> {
+    /// Returns the slot of the block, or `None` if the disk is too full or fails.
+    pub(super) fn put(&mut self, block: &Block) -> Option<usize> {
         if self.free.is_empty() {
             if offset(self.seals.len()).is_multiple_of(1 << 20) {
                 let disk = rustix::fs::fstatvfs(&self.file).ok()?;
@@ -59,22 +59,22 @@ impl Spill {
             self.seals.push(Seal::default());
         }
         self.writes += 1;
-        let (slot, write, mut sealed) = (*self.free.last()?, self.writes, *page);
+        let (slot, write, mut sealed) = (*self.free.last()?, self.writes, *block);
         let tag = self.key.seal_in_place_separate_tag(nonce(write), Aad::empty(), &mut sealed);
         self.seals[slot] = Seal { write, tag: tag.ok()?.as_ref().try_into().ok()? };
-        let stored = if mutant!("spill-is-plain") { page } else { &sealed };
+        let stored = if mutant!("spill-is-plain") { block } else { &sealed };
         self.file.write_all_at(stored, offset(slot)).ok()?;
         self.free.pop()
     }
 
-    /// Returns `None` if the disk fails, or has changed the page.
-    pub(super) fn get(&self, slot: usize) -> Option<Page> {
-        let (Seal { write, tag }, mut page) = (self.seals[slot], [0; PAGE]);
-        self.file.read_exact_at(&mut page, offset(slot)).ok()?;
+    /// Returns `None` if the disk fails, or has changed the block.
+    pub(super) fn get(&self, slot: usize) -> Option<Block> {
+        let (Seal { write, tag }, mut block) = (self.seals[slot], [0; BLOCK]);
+        self.file.read_exact_at(&mut block, offset(slot)).ok()?;
         self.key
-            .open_in_place_separate_tag(nonce(write), Aad::empty(), tag.into(), &mut page, 0..)
+            .open_in_place_separate_tag(nonce(write), Aad::empty(), tag.into(), &mut block, 0..)
             .ok()?;
-        Some(page)
+        Some(block)
     }
 
     pub(super) fn remove(&mut self, slot: usize) {
@@ -90,7 +90,7 @@ impl Spill {
 }
 
 fn offset(slot: usize) -> u64 {
-    (slot * PAGE) as u64
+    (slot * BLOCK) as u64
 }
 
 fn nonce(write: u64) -> Nonce {
@@ -118,10 +118,10 @@ mod tests {
         let mut seen = HashSet::from([vec![7; 16]]);
         for mut spill in [(); 2].map(|()| Spill::new("/var/tmp".as_ref()).unwrap()) {
             for _ in 0..2 {
-                let slots = [(); 2].map(|()| spill.put(&[7; PAGE]).unwrap());
+                let slots = [(); 2].map(|()| spill.put(&[7; BLOCK]).unwrap());
                 assert!(spill.on_disk().chunks(16).all(|block| seen.insert(block.to_vec())));
                 spill.file.write_all_at(&[0; 16], offset(slots[0])).unwrap();
-                assert_eq!(slots.map(|slot| spill.get(slot)), [None, Some([7; PAGE])]);
+                assert_eq!(slots.map(|slot| spill.get(slot)), [None, Some([7; BLOCK])]);
                 slots.into_iter().for_each(|slot| spill.remove(slot));
                 spill.shrink_if_unused();
             }

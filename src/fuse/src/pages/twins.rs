@@ -1,6 +1,7 @@
 //! Keeps a *twin* of each page that a mapping may change: its bytes as the kernel got or last sent them.
 //!
 //! The kernel writes back whole pages. Comparing one with its twin shows what this machine has stored there.
+//! Twins are kept in blocks, of which a large page has several.
 //!
 //! # Invariants
 //!
@@ -17,11 +18,11 @@ use std::path::Path;
 use bytes::Bytes;
 use ministry_types::InodeId;
 
-use super::spill::{PAGE, Page, Spill};
+use super::spill::{BLOCK, Block, Spill};
 
-/// Maximum number of twins in memory: 32 MiB.
+/// Maximum number of blocks in memory: 32 MiB.
 const IN_MEMORY_MAX: usize = 1 << 13;
-/// Maximum number of all twins: 2 GiB. Each takes about 85 bytes of memory.
+/// Maximum number of all blocks: 2 GiB. Each takes about 85 bytes of memory.
 const TWINS_MAX: usize = 1 << 19;
 
 type Key = (InodeId, u64);
@@ -31,14 +32,15 @@ pub(crate) type CarriedTwins = Vec<(Key, Bytes)>;
 #[derive(Debug)]
 enum Twin {
     Zeros,
-    InMemory(Box<Page>),
+    InMemory(Box<Block>),
     /// In this slot of the spill file.
     Spilled(usize),
 }
 
 /// The twins of one mount. Calls can wait for the local disk.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Twins {
+    page_bytes: u64,
     index: BTreeMap<Key, Twin>,
     in_memory: usize,
     spill: Option<Spill>,
@@ -46,26 +48,35 @@ pub(super) struct Twins {
 
 impl Twins {
     /// `mounted`: the mount point, where the spill file must not lie.
-    pub(super) fn new(mounted: &Path) -> Twins {
+    pub(super) fn new(mounted: &Path, page_bytes: u64) -> Twins {
         let folder = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
         if Path::new(&folder).starts_with(mounted) {
-            return Twins::default();
+            return Twins::without_spill(page_bytes);
         }
         let spill = Spill::new(folder.as_ref()).inspect_err(|error| {
             tracing::info!(%error, ?folder, "copies of mapped pages are kept only in memory");
         });
-        Twins { spill: spill.ok(), ..Twins::default() }
+        Twins { spill: spill.ok(), ..Twins::without_spill(page_bytes) }
+    }
+
+    fn without_spill(page_bytes: u64) -> Twins {
+        Twins { page_bytes, index: BTreeMap::new(), in_memory: 0, spill: None }
+    }
+
+    /// Returns the offset of the page that contains a block.
+    fn page_of(&self, number: u64) -> u64 {
+        number * BLOCK as u64 / self.page_bytes * self.page_bytes
     }
 
     /// Records the reply to a read of `length` bytes. The kernel fills a short one with zeros.
     pub(super) fn filled(&mut self, inode: InodeId, offset: u64, length: usize, data: &[u8]) {
-        for (number, at, part) in pages(offset, length) {
-            let old = if part.len() < PAGE { self.get((inode, number)) } else { None };
-            let mut page = old.unwrap_or([0; PAGE]);
-            page[at..at + part.len()].fill(0);
+        for (number, at, part) in blocks(offset, length) {
+            let old = if part.len() < BLOCK { self.get((inode, number)) } else { None };
+            let mut block = old.unwrap_or([0; BLOCK]);
+            block[at..at + part.len()].fill(0);
             let read = &data[part.start.min(data.len())..part.end.min(data.len())];
-            page[at..at + read.len()].copy_from_slice(read);
-            self.put((inode, number), &page);
+            block[at..at + read.len()].copy_from_slice(read);
+            self.put((inode, number), &block);
         }
     }
 
@@ -73,14 +84,17 @@ impl Twins {
     /// new ones are not spilled, or each large `write` would go to the local disk too.
     pub(super) fn written(&mut self, inode: InodeId, offset: u64, data: &[u8]) -> bool {
         let mut is_complete = true;
-        for (number, at, part) in pages(offset, data.len()) {
-            let is_new = part.len() == PAGE && self.in_memory < IN_MEMORY_MAX;
-            match self.get((inode, number)).or(is_new.then_some([0; PAGE])) {
-                Some(mut page) => {
-                    page[at..at + part.len()].copy_from_slice(&data[part]);
-                    self.put((inode, number), &page);
+        for (number, at, part) in blocks(offset, data.len()) {
+            // A write to a part of a page does not bring that page into the kernel's cache.
+            let page = self.page_of(number);
+            let is_whole = offset <= page && page - offset + self.page_bytes <= data.len() as u64;
+            let is_new = is_whole && self.in_memory < IN_MEMORY_MAX;
+            match self.get((inode, number)).or(is_new.then_some([0; BLOCK])) {
+                Some(mut block) => {
+                    block[at..at + part.len()].copy_from_slice(&data[part]);
+                    self.put((inode, number), &block);
                 }
-                None => is_complete &= part.len() < PAGE,
+                None => is_complete &= !is_whole,
             }
         }
         is_complete
@@ -94,13 +108,15 @@ impl Twins {
         data: &[u8],
     ) -> (Vec<Range<usize>>, u64) {
         let (mut runs, mut missing) = (Vec::<Range<usize>>::new(), 0);
+        let mut last_missing = None;
         let mut add = |run: Range<usize>| match runs.last_mut() {
             Some(last) if last.end == run.start => last.end = run.end,
             _ => runs.push(run),
         };
-        for (number, at, part) in pages(offset, data.len()) {
+        for (number, at, part) in blocks(offset, data.len()) {
             let Some(twin) = self.get((inode, number)) else {
-                missing += 1;
+                let page = self.page_of(number);
+                missing += u64::from(last_missing.replace(page) != Some(page));
                 add(part);
                 continue;
             };
@@ -121,19 +137,19 @@ impl Twins {
     pub(super) fn export(&self) -> CarriedTwins {
         let carried = self.index.iter().filter_map(|(key, twin)| match twin {
             Twin::Zeros => Some((*key, Bytes::new())),
-            Twin::InMemory(page) => Some((*key, Bytes::copy_from_slice(&page[..]))),
+            Twin::InMemory(block) => Some((*key, Bytes::copy_from_slice(&block[..]))),
             Twin::Spilled(_) => None,
         });
         carried.collect()
     }
 
     pub(super) fn import(&mut self, (inode, number): Key, twin: &[u8]) {
-        self.filled(inode, number * PAGE as u64, PAGE, twin);
+        self.filled(inode, number * BLOCK as u64, BLOCK, twin);
     }
 
     /// Removes the twins of some bytes.
     pub(super) fn forget_range(&mut self, inode: InodeId, offset: u64, length: usize) {
-        pages(offset, length).for_each(|(number, ..)| self.remove((inode, number)));
+        blocks(offset, length).for_each(|(number, ..)| self.remove((inode, number)));
     }
 
     /// Removes the twins of a file.
@@ -146,25 +162,25 @@ impl Twins {
         }
     }
 
-    fn get(&self, key: Key) -> Option<Page> {
+    fn get(&self, key: Key) -> Option<Block> {
         match self.index.get(&key)? {
-            Twin::Zeros => Some([0; PAGE]),
+            Twin::Zeros => Some([0; BLOCK]),
             Twin::InMemory(twin) => Some(**twin),
             Twin::Spilled(slot) => self.spill.as_ref()?.get(*slot),
         }
     }
 
-    fn put(&mut self, key: Key, page: &Page) {
+    fn put(&mut self, key: Key, block: &Block) {
         self.remove(key);
         let twin = if self.index.len() >= TWINS_MAX {
             None
-        } else if *page == [0; PAGE] {
+        } else if *block == [0; BLOCK] {
             Some(Twin::Zeros)
         } else if self.in_memory < IN_MEMORY_MAX {
             self.in_memory += 1;
-            Some(Twin::InMemory(Box::new(*page)))
+            Some(Twin::InMemory(Box::new(*block)))
         } else {
-            self.spill.as_mut().and_then(|spill| spill.put(page)).map(Twin::Spilled)
+            self.spill.as_mut().and_then(|spill| spill.put(block)).map(Twin::Spilled)
         };
         self.index.extend(twin.map(|twin| (key, twin)));
     }
@@ -190,14 +206,14 @@ fn run_length(old: &[u8], new: &[u8], differs: bool) -> usize {
     skipped + old[skipped..].iter().zip(&new[skipped..]).take_while(|pair| continues(*pair)).count()
 }
 
-/// Splits `length` bytes at the borders of pages: the page's number, the offset in it, and the range of the bytes.
-fn pages(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, Range<usize>)> {
+/// Splits `length` bytes at the borders of blocks: the block's number, the offset in it, and the range of the bytes.
+fn blocks(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
         let (start, position) = (done, offset + done as u64);
-        let at = (position % PAGE as u64) as usize;
-        done = length.min(start + PAGE - at);
-        (start < done).then_some((position / PAGE as u64, at, start..done))
+        let at = (position % BLOCK as u64) as usize;
+        done = length.min(start + BLOCK - at);
+        (start < done).then_some((position / BLOCK as u64, at, start..done))
     })
 }
 
@@ -209,9 +225,9 @@ mod tests {
 
     #[test]
     fn only_bytes_that_differ_from_the_last_exchange_are_changes() {
-        let (mut twins, mut data) = (Twins::default(), vec![7; 5000]);
-        twins.filled(FILE, 0, 2 * PAGE, &data);
-        data.resize(2 * PAGE + 10, 0);
+        let (mut twins, mut data) = (Twins::without_spill(4096), vec![7; 5000]);
+        twins.filled(FILE, 0, 2 * BLOCK, &data);
+        data.resize(2 * BLOCK + 10, 0);
         data[4090..4100].fill(1);
         let expected = (vec![4090..4100, 8192..8202], 1);
         assert_eq!(twins.changes(FILE, 0, &data), expected);
@@ -221,14 +237,31 @@ mod tests {
     }
 
     #[test]
+    fn pages_of_any_size_get_twins_and_are_counted_as_a_whole() {
+        for page in [4 << 10, 16 << 10, 64 << 10] {
+            let (mut twins, mut data) = (Twins::without_spill(page as u64), vec![7; 3 * page]);
+            assert!(twins.written(FILE, 1, &data[2..]));
+            let store = page + page / 2;
+            data[store] = 1;
+            let runs = vec![0..page, store..store + 1, 2 * page..3 * page];
+            assert_eq!(twins.changes(FILE, 0, &data), (runs, 2));
+            twins.in_memory = IN_MEMORY_MAX;
+            assert!(twins.written(FILE, 0, &data[..page - 1]));
+            assert!(!twins.written(FILE, 0, &data[..page]));
+        }
+    }
+
+    #[test]
     fn twins_beyond_the_memory_are_spilled_or_missing() {
-        for (mut twins, missing) in [(Twins::new("/mnt".as_ref()), 0), (Twins::default(), 1)] {
-            let offsets = (0..=IN_MEMORY_MAX).map(|number| (number * PAGE) as u64);
-            offsets.for_each(|offset| twins.filled(FILE, offset, PAGE, &[1; PAGE]));
+        for (mut twins, missing) in
+            [(Twins::new("/mnt".as_ref(), 4096), 0), (Twins::without_spill(4096), 1)]
+        {
+            let offsets = (0..=IN_MEMORY_MAX).map(|number| (number * BLOCK) as u64);
+            offsets.for_each(|offset| twins.filled(FILE, offset, BLOCK, &[1; BLOCK]));
             assert_eq!(twins.in_memory, IN_MEMORY_MAX);
-            let (runs, whole) = twins.changes(FILE, (IN_MEMORY_MAX * PAGE) as u64, &[1; PAGE]);
+            let (runs, whole) = twins.changes(FILE, (IN_MEMORY_MAX * BLOCK) as u64, &[1; BLOCK]);
             assert_eq!((runs.len() as u64, whole), (missing, missing));
-            assert!(!twins.written(InodeId(6), 0, &[1; PAGE]));
+            assert!(!twins.written(InodeId(6), 0, &[1; BLOCK]));
             twins.forget(FILE);
             assert_eq!((twins.in_memory, twins.index.len()), (0, 0));
             assert!(twins.spill.is_none_or(|spill| spill.on_disk().is_empty()));
