@@ -9,7 +9,6 @@
 //! hangs is killed at its deadline, and the test shows where it waited.
 
 mod builds;
-mod csi;
 mod failovers;
 mod fio;
 mod holes;

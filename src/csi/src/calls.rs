@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tonic::{Response, Status};
+use tonic::Status;
 
 /// Further calls are refused, and Kubernetes repeats them.
 const CALLS_MAX: usize = 64;
 
-pub type Reply<T> = Result<Response<T>, Status>;
+pub type Reply<T> = Result<T, Status>;
 
 #[derive(Default)]
 pub struct Calls(Arc<Mutex<BTreeSet<String>>>);

@@ -1,12 +1,10 @@
 //! Checks how Kubernetes wants to use a volume.
 
-use bpfman_csi::v1::VolumeCapability;
-use bpfman_csi::v1::volume_capability::AccessType;
-use bpfman_csi::v1::volume_capability::access_mode::Mode;
 use ministry_fuse::mount_table::FILE_SYSTEM_TYPE;
 use tonic::Status;
 
 use crate::calls::missing;
+use crate::messages::{Mode, VolumeCapability};
 
 /// Mount options that choose no other directory, credentials, file or address.
 const OPTIONS: &str = "ro rw cache cache_size kernel_cache dirsync sync async exec noexec nosuid nodev relatime noatime \
@@ -25,7 +23,7 @@ impl Capability {
         let mode =
             wanted.access_mode.as_ref().map(|of| of.mode()).filter(|mode| *mode != Mode::Unknown);
         let mode = mode.ok_or_else(|| missing("the access mode"))?;
-        let Some(AccessType::Mount(mount)) = &wanted.access_type else {
+        let Some(mount) = &wanted.mount else {
             return Err(Status::invalid_argument("only volumeMode Filesystem is offered"));
         };
         if !["", "ministry", FILE_SYSTEM_TYPE].contains(&mount.fs_type.as_str()) {

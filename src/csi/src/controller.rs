@@ -7,17 +7,16 @@ mod volumes;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use bpfman_csi::v1 as csi;
-use csi::controller_service_capability::{Rpc, Type, rpc};
-use tonic::{Code, Request, Response, Status};
+use prost::Message;
+use tonic::{Code, Status};
 
 use self::cluster::Cluster;
 use self::volumes::Capacity;
 use crate::calls::{Calls, Reply, missing, not_offered};
 use crate::capability::Capability;
+use crate::grpc::{Methods, decode};
+use crate::messages::{self as csi, ControllerRpc, Parameters};
 use crate::names::{Name, Root, SnapshotId, VolumeId};
-
-type Parameters = std::collections::HashMap<String, String>;
 
 pub struct Service {
     cluster: Arc<Cluster>,
@@ -48,45 +47,53 @@ fn check_capabilities(all: &[csi::VolumeCapability]) -> Result<(), Status> {
 }
 
 fn source(given: &csi::VolumeContentSource) -> Result<SnapshotId, Status> {
-    match &given.r#type {
-        Some(csi::volume_content_source::Type::Snapshot(snapshot)) => snapshot.snapshot_id.parse(),
+    match &given.snapshot {
+        Some(snapshot) => snapshot.snapshot_id.parse(),
         _ => Err(Status::invalid_argument("only a snapshot can be the source of a volume")),
     }
 }
 
 /// What does not exist counts as deleted.
-fn deleted<T: Default>(result: Result<(), Status>) -> Reply<T> {
+fn deleted(result: Result<(), Status>) -> Reply<()> {
     match result {
         Err(error) if error.code() != Code::NotFound => Err(error),
-        _ => Ok(Response::new(T::default())),
+        _ => Ok(()),
     }
 }
 
-#[tonic::async_trait]
-impl csi::controller_server::Controller for Service {
-    async fn controller_get_capabilities(
-        &self,
-        _: Request<csi::ControllerGetCapabilitiesRequest>,
-    ) -> Reply<csi::ControllerGetCapabilitiesResponse> {
-        let offered = [
-            rpc::Type::CreateDeleteVolume,
-            rpc::Type::ExpandVolume,
-            rpc::Type::CreateDeleteSnapshot,
-            rpc::Type::ListSnapshots,
-        ];
-        let wrap = |kind: rpc::Type| csi::ControllerServiceCapability {
-            r#type: Some(Type::Rpc(Rpc { r#type: kind.into() })),
-        };
-        Ok(Response::new(csi::ControllerGetCapabilitiesResponse {
-            capabilities: offered.map(wrap).into(),
-        }))
+impl Methods for Service {
+    async fn call(&self, path: &str, request: &[u8]) -> Reply<Vec<u8>> {
+        Ok(match path.strip_prefix("/csi.v1.Controller/").unwrap_or_default() {
+            "ControllerGetCapabilities" => {
+                let offered = [
+                    ControllerRpc::CreateDeleteVolume,
+                    ControllerRpc::ExpandVolume,
+                    ControllerRpc::CreateDeleteSnapshot,
+                    ControllerRpc::ListSnapshots,
+                ];
+                csi::CapabilitiesResponse::new(&offered.map(|kind| kind as i32)).encode_to_vec()
+            }
+            "CreateVolume" => self.create_volume(decode(request)?).await?.encode_to_vec(),
+            "DeleteVolume" => self.delete_volume(decode(request)?).await?.encode_to_vec(),
+            "ControllerExpandVolume" => {
+                self.controller_expand_volume(decode(request)?).await?.encode_to_vec()
+            }
+            "ValidateVolumeCapabilities" => {
+                self.validate_volume_capabilities(decode(request)?).await?.encode_to_vec()
+            }
+            "CreateSnapshot" => self.create_snapshot(decode(request)?).await?.encode_to_vec(),
+            "DeleteSnapshot" => self.delete_snapshot(decode(request)?).await?.encode_to_vec(),
+            "ListSnapshots" => self.list_snapshots(decode(request)?).await?.encode_to_vec(),
+            _ => return not_offered(),
+        })
     }
+}
 
+impl Service {
     async fn create_volume(
         &self,
-        request: Request<csi::CreateVolumeRequest>,
+        request: csi::CreateVolumeRequest,
     ) -> Reply<csi::CreateVolumeResponse> {
-        let request = request.into_inner();
         request.volume_capabilities.first().ok_or_else(|| missing("the volume capability"))?;
         check_capabilities(&request.volume_capabilities)?;
         check_parameters(&request.parameters, &["directory"])?;
@@ -105,16 +112,12 @@ impl csi::controller_server::Controller for Service {
             content_source.as_ref().map(source).transpose()?,
         );
         let capacity_bytes = self.calls.run("CreateVolume", volume_id.clone(), work).await?;
-        let volume =
-            csi::Volume { capacity_bytes, volume_id, content_source, ..Default::default() };
-        Ok(Response::new(csi::CreateVolumeResponse { volume: Some(volume) }))
+        let volume = csi::Volume { capacity_bytes, volume_id, content_source };
+        Ok(csi::CreateVolumeResponse { volume: Some(volume) })
     }
 
-    async fn delete_volume(
-        &self,
-        request: Request<csi::DeleteVolumeRequest>,
-    ) -> Reply<csi::DeleteVolumeResponse> {
-        let (id, cluster) = (request.into_inner().volume_id, Arc::clone(&self.cluster));
+    async fn delete_volume(&self, request: csi::DeleteVolumeRequest) -> Reply<()> {
+        let (id, cluster) = (request.volume_id, Arc::clone(&self.cluster));
         let work = async {
             self.calls.run("DeleteVolume", id.clone(), volumes::delete(cluster, id.parse()?)).await
         };
@@ -123,26 +126,21 @@ impl csi::controller_server::Controller for Service {
 
     async fn controller_expand_volume(
         &self,
-        request: Request<csi::ControllerExpandVolumeRequest>,
+        request: csi::ControllerExpandVolumeRequest,
     ) -> Reply<csi::ControllerExpandVolumeResponse> {
-        let request = request.into_inner();
         let range = request.capacity_range.filter(|range| *range != csi::CapacityRange::default());
         let capacity = Capacity::new(range.ok_or_else(|| missing("the capacity"))?)?;
         let work = volumes::expand(Arc::clone(&self.cluster), request.volume_id.parse()?, capacity);
         let capacity_bytes =
             self.calls.run("ControllerExpandVolume", request.volume_id, work).await?;
-        Ok(Response::new(csi::ControllerExpandVolumeResponse {
-            capacity_bytes,
-            node_expansion_required: false,
-        }))
+        Ok(csi::ControllerExpandVolumeResponse { capacity_bytes, node_expansion_required: false })
     }
 
     async fn validate_volume_capabilities(
         &self,
-        request: Request<csi::ValidateVolumeCapabilitiesRequest>,
+        request: csi::ValidateVolumeCapabilitiesRequest,
     ) -> Reply<csi::ValidateVolumeCapabilitiesResponse> {
-        let csi::ValidateVolumeCapabilitiesRequest { volume_id, volume_capabilities, .. } =
-            request.into_inner();
+        let csi::ValidateVolumeCapabilitiesRequest { volume_id, volume_capabilities } = request;
         volume_capabilities.first().ok_or_else(|| missing("the volume capability"))?;
         self.cluster.require(&volume_id.parse()?).await?;
         let mut response = csi::ValidateVolumeCapabilitiesResponse::default();
@@ -152,27 +150,23 @@ impl csi::controller_server::Controller for Service {
             }
             Err(error) => response.message = error.message().to_owned(),
         }
-        Ok(Response::new(response))
+        Ok(response)
     }
 
     async fn create_snapshot(
         &self,
-        request: Request<csi::CreateSnapshotRequest>,
+        request: csi::CreateSnapshotRequest,
     ) -> Reply<csi::CreateSnapshotResponse> {
-        let request = request.into_inner();
         check_parameters(&request.parameters, &[])?;
         let name = Name::new("the name", &request.name)?;
         let work =
             snapshots::create(Arc::clone(&self.cluster), request.source_volume_id.parse()?, name);
         let snapshot = Some(self.calls.run("CreateSnapshot", request.name, work).await?);
-        Ok(Response::new(csi::CreateSnapshotResponse { snapshot }))
+        Ok(csi::CreateSnapshotResponse { snapshot })
     }
 
-    async fn delete_snapshot(
-        &self,
-        request: Request<csi::DeleteSnapshotRequest>,
-    ) -> Reply<csi::DeleteSnapshotResponse> {
-        let (id, cluster) = (request.into_inner().snapshot_id, Arc::clone(&self.cluster));
+    async fn delete_snapshot(&self, request: csi::DeleteSnapshotRequest) -> Reply<()> {
+        let (id, cluster) = (request.snapshot_id, Arc::clone(&self.cluster));
         let work = async {
             self.calls
                 .run("DeleteSnapshot", id.clone(), snapshots::delete(cluster, id.parse()?))
@@ -183,50 +177,8 @@ impl csi::controller_server::Controller for Service {
 
     async fn list_snapshots(
         &self,
-        request: Request<csi::ListSnapshotsRequest>,
+        request: csi::ListSnapshotsRequest,
     ) -> Reply<csi::ListSnapshotsResponse> {
-        snapshots::page(&self.cluster, request.into_inner()).await.map(Response::new)
-    }
-
-    async fn controller_publish_volume(
-        &self,
-        _: Request<csi::ControllerPublishVolumeRequest>,
-    ) -> Reply<csi::ControllerPublishVolumeResponse> {
-        not_offered()
-    }
-
-    async fn controller_unpublish_volume(
-        &self,
-        _: Request<csi::ControllerUnpublishVolumeRequest>,
-    ) -> Reply<csi::ControllerUnpublishVolumeResponse> {
-        not_offered()
-    }
-
-    async fn list_volumes(
-        &self,
-        _: Request<csi::ListVolumesRequest>,
-    ) -> Reply<csi::ListVolumesResponse> {
-        not_offered()
-    }
-
-    async fn get_capacity(
-        &self,
-        _: Request<csi::GetCapacityRequest>,
-    ) -> Reply<csi::GetCapacityResponse> {
-        not_offered()
-    }
-
-    async fn controller_get_volume(
-        &self,
-        _: Request<csi::ControllerGetVolumeRequest>,
-    ) -> Reply<csi::ControllerGetVolumeResponse> {
-        not_offered()
-    }
-
-    async fn controller_modify_volume(
-        &self,
-        _: Request<csi::ControllerModifyVolumeRequest>,
-    ) -> Reply<csi::ControllerModifyVolumeResponse> {
-        not_offered()
+        snapshots::page(&self.cluster, request).await
     }
 }

@@ -1,42 +1,30 @@
 //! The identity service, which tells Kubernetes what this driver is.
 
-use bpfman_csi::v1 as csi;
-use csi::plugin_capability::{Service, Type, VolumeExpansion, service, volume_expansion};
-use tonic::{Request, Response};
+use prost::Message;
 
-use crate::calls::Reply;
+use crate::messages::{self as csi, Expansion, Offer, PluginCapability, PluginService};
 
 /// The name in manifests.
 const NAME: &str = "csi.ministry";
 
-pub struct Plugin;
-
-#[tonic::async_trait]
-impl csi::identity_server::Identity for Plugin {
-    async fn get_plugin_info(
-        &self,
-        _: Request<csi::GetPluginInfoRequest>,
-    ) -> Reply<csi::GetPluginInfoResponse> {
-        let (name, vendor_version) = (NAME.into(), env!("CARGO_PKG_VERSION").into());
-        Ok(Response::new(csi::GetPluginInfoResponse { name, vendor_version, ..Default::default() }))
-    }
-
-    async fn get_plugin_capabilities(
-        &self,
-        _: Request<csi::GetPluginCapabilitiesRequest>,
-    ) -> Reply<csi::GetPluginCapabilitiesResponse> {
-        let offered = [
-            Type::Service(Service { r#type: service::Type::ControllerService.into() }),
-            Type::VolumeExpansion(VolumeExpansion {
-                r#type: volume_expansion::Type::Online.into(),
-            }),
-        ];
-        let capabilities = offered.map(|kind| csi::PluginCapability { r#type: Some(kind) }).into();
-        Ok(Response::new(csi::GetPluginCapabilitiesResponse { capabilities }))
-    }
-
-    /// Does not ask the cluster, because a restart of the driver would not bring that back.
-    async fn probe(&self, _: Request<csi::ProbeRequest>) -> Reply<csi::ProbeResponse> {
-        Ok(Response::new(csi::ProbeResponse { ready: Some(true) }))
-    }
+/// Returns the encoded reply, if the method is one of this service.
+pub fn call(path: &str) -> Option<Vec<u8>> {
+    Some(match path.strip_prefix("/csi.v1.Identity/")? {
+        "GetPluginInfo" => {
+            let (name, vendor_version) = (NAME.into(), env!("CARGO_PKG_VERSION").into());
+            csi::GetPluginInfoResponse { name, vendor_version }.encode_to_vec()
+        }
+        "GetPluginCapabilities" => {
+            let service = Some(Offer { r#type: PluginService::ControllerService as i32 });
+            let volume_expansion = Some(Offer { r#type: Expansion::Online as i32 });
+            let capabilities = vec![
+                PluginCapability { service, volume_expansion: None },
+                PluginCapability { service: None, volume_expansion },
+            ];
+            csi::GetPluginCapabilitiesResponse { capabilities }.encode_to_vec()
+        }
+        // It does not ask the cluster, because a restart of the driver would not bring that back.
+        "Probe" => csi::ProbeResponse { ready: Some(true) }.encode_to_vec(),
+        _ => return None,
+    })
 }

@@ -8,13 +8,13 @@
 //! No service stores anything: the cluster and the kernel's mount table are the state. Each call can be repeated.
 //! Paths in the cluster are built only from [`names`].
 
-#![expect(clippy::result_large_err, reason = "the generated services return tonic's Status")]
-
 mod calls;
 mod capability;
 mod controller;
 mod ctl;
+mod grpc;
 mod identity;
+mod messages;
 mod mounter;
 mod mounts;
 mod names;
@@ -25,10 +25,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use bpfman_csi::v1::controller_server::ControllerServer;
-use bpfman_csi::v1::identity_server::IdentityServer;
-use bpfman_csi::v1::node_server::NodeServer;
 use clap::Parser;
+use futures::FutureExt;
 use ministry_telemetry::logging::{self, LogTarget};
 use ministry_types::text::{PathText, printable};
 use tokio::net::UnixListener;
@@ -92,26 +90,20 @@ async fn serve(service: Service) -> anyhow::Result<()> {
     let stop = async move {
         tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
     };
-    let common =
-        tonic::transport::Server::builder().add_service(IdentityServer::new(identity::Plugin));
-    let (services, socket) = match service {
-        Service::Controller { socket, admin, root } => (
-            common.add_service(ControllerServer::new(controller::Service::new(admin, root)?)),
-            socket,
-        ),
+    let serving = match service {
+        Service::Controller { socket, admin, root } => {
+            let service = controller::Service::new(admin, root)?;
+            grpc::serve(listen(&socket)?, service).boxed()
+        }
         Service::Node { socket, mounter, name } => {
-            (common.add_service(NodeServer::new(node::Service::new(name, mounter))), socket)
+            grpc::serve(listen(&socket)?, node::Service::new(name, mounter)).boxed()
         }
         Service::Mounter { socket, identity } => {
             return mounter::serve(listen(&socket)?, identity, stop).await;
         }
     };
-    let listener = listen(&socket)?;
-    let incoming = futures::stream::poll_fn(|context| {
-        listener.poll_accept(context).map_ok(|(stream, _)| stream).map(Some)
-    });
     tokio::select! {
-        served = services.serve_with_incoming(incoming) => Ok(served?),
+        served = serving => Ok(served?),
         () = stop => Ok(()),
     }
 }

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use bpfman_csi::v1 as csi;
-use csi::node_service_capability::{Rpc, Type, rpc};
-use csi::volume_usage::Unit;
+use prost::Message;
 use rustix::fs::StatVfs;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Status};
 
 use crate::calls::{Calls, Reply, missing, not_offered};
 use crate::capability::Capability;
+use crate::grpc::{Methods, decode};
+use crate::messages::{self as csi, NodeRpc, Unit};
 use crate::mounter::{Action, Order};
 use crate::mounts;
 use crate::names::VolumeId;
@@ -77,7 +77,7 @@ fn usage(of: &StatVfs) -> Vec<csi::VolumeUsage> {
     let row = |unit: Unit, size: u64, total: u64, free: u64, available: u64| {
         let [total, used, available] = [total, total.saturating_sub(free), available]
             .map(|count| count.saturating_mul(size).try_into().unwrap_or(i64::MAX));
-        csi::VolumeUsage { total, used, available, unit: unit.into() }
+        csi::VolumeUsage { total, used, available, unit: unit as i32 }
     };
     vec![
         row(Unit::Bytes, of.f_frsize, of.f_blocks, of.f_bfree, of.f_bavail),
@@ -85,79 +85,64 @@ fn usage(of: &StatVfs) -> Vec<csi::VolumeUsage> {
     ]
 }
 
-#[tonic::async_trait]
-impl csi::node_server::Node for Service {
-    async fn node_get_capabilities(
-        &self,
-        _: Request<csi::NodeGetCapabilitiesRequest>,
-    ) -> Reply<csi::NodeGetCapabilitiesResponse> {
-        let offered = [
-            rpc::Type::StageUnstageVolume,
-            rpc::Type::GetVolumeStats,
-            rpc::Type::VolumeCondition,
-            rpc::Type::VolumeMountGroup,
-        ];
-        let wrap = |kind: rpc::Type| csi::NodeServiceCapability {
-            r#type: Some(Type::Rpc(Rpc { r#type: kind.into() })),
-        };
-        Ok(Response::new(csi::NodeGetCapabilitiesResponse {
-            capabilities: offered.map(wrap).into(),
-        }))
+impl Methods for Service {
+    async fn call(&self, path: &str, request: &[u8]) -> Reply<Vec<u8>> {
+        Ok(match path.strip_prefix("/csi.v1.Node/").unwrap_or_default() {
+            "NodeGetCapabilities" => {
+                let offered = [
+                    NodeRpc::StageUnstageVolume,
+                    NodeRpc::GetVolumeStats,
+                    NodeRpc::VolumeCondition,
+                    NodeRpc::VolumeMountGroup,
+                ];
+                csi::CapabilitiesResponse::new(&offered.map(|kind| kind as i32)).encode_to_vec()
+            }
+            "NodeGetInfo" => {
+                csi::NodeGetInfoResponse { node_id: self.name.clone() }.encode_to_vec()
+            }
+            "NodeStageVolume" => self.node_stage_volume(decode(request)?).await?.encode_to_vec(),
+            "NodeUnstageVolume" => {
+                self.node_unstage_volume(decode(request)?).await?.encode_to_vec()
+            }
+            "NodePublishVolume" => {
+                self.node_publish_volume(decode(request)?).await?.encode_to_vec()
+            }
+            "NodeUnpublishVolume" => {
+                self.node_unpublish_volume(decode(request)?).await?.encode_to_vec()
+            }
+            "NodeGetVolumeStats" => {
+                self.node_get_volume_stats(decode(request)?).await?.encode_to_vec()
+            }
+            _ => return not_offered(),
+        })
     }
+}
 
-    async fn node_get_info(
-        &self,
-        _: Request<csi::NodeGetInfoRequest>,
-    ) -> Reply<csi::NodeGetInfoResponse> {
-        Ok(Response::new(csi::NodeGetInfoResponse {
-            node_id: self.name.clone(),
-            ..Default::default()
-        }))
-    }
-
-    async fn node_stage_volume(
-        &self,
-        request: Request<csi::NodeStageVolumeRequest>,
-    ) -> Reply<csi::NodeStageVolumeResponse> {
-        let request = request.into_inner();
+impl Service {
+    async fn node_stage_volume(&self, request: csi::NodeStageVolumeRequest) -> Reply<()> {
         let place = mounts::place("the staging path", &request.staging_target_path)?;
         let action = Action::Mount(Capability::new(request.volume_capability.as_ref())?.options);
-        Order { volume: request.volume_id, place, action }.send(&self.mounter).await?;
-        Ok(Response::new(csi::NodeStageVolumeResponse {}))
+        Order { volume: request.volume_id, place, action }.send(&self.mounter).await
     }
 
-    async fn node_unstage_volume(
-        &self,
-        request: Request<csi::NodeUnstageVolumeRequest>,
-    ) -> Reply<csi::NodeUnstageVolumeResponse> {
-        let request = request.into_inner();
+    async fn node_unstage_volume(&self, request: csi::NodeUnstageVolumeRequest) -> Reply<()> {
         let place = mounts::place("the staging path", &request.staging_target_path)?;
         Order { volume: request.volume_id, place, action: Action::Unmount }
             .send(&self.mounter)
-            .await?;
-        Ok(Response::new(csi::NodeUnstageVolumeResponse {}))
+            .await
     }
 
-    async fn node_publish_volume(
-        &self,
-        request: Request<csi::NodePublishVolumeRequest>,
-    ) -> Reply<csi::NodePublishVolumeResponse> {
-        let request = request.into_inner();
+    async fn node_publish_volume(&self, request: csi::NodePublishVolumeRequest) -> Reply<()> {
         self.calls
             .run(
                 "NodePublishVolume",
                 request.target_path.clone(),
                 publish(self.mounter.clone(), request),
             )
-            .await?;
-        Ok(Response::new(csi::NodePublishVolumeResponse {}))
+            .await
     }
 
-    async fn node_unpublish_volume(
-        &self,
-        request: Request<csi::NodeUnpublishVolumeRequest>,
-    ) -> Reply<csi::NodeUnpublishVolumeResponse> {
-        let request = request.into_inner();
+    async fn node_unpublish_volume(&self, request: csi::NodeUnpublishVolumeRequest) -> Reply<()> {
         let target = mounts::place("the target path", &request.target_path)?;
         self.calls
             .run(
@@ -165,15 +150,13 @@ impl csi::node_server::Node for Service {
                 request.target_path,
                 unpublish(request.volume_id.parse()?, target),
             )
-            .await?;
-        Ok(Response::new(csi::NodeUnpublishVolumeResponse {}))
+            .await
     }
 
     async fn node_get_volume_stats(
         &self,
-        request: Request<csi::NodeGetVolumeStatsRequest>,
+        request: csi::NodeGetVolumeStatsRequest,
     ) -> Reply<csi::NodeGetVolumeStatsResponse> {
-        let request = request.into_inner();
         if request.volume_path.is_empty() {
             return Err(missing("the volume path"));
         }
@@ -186,16 +169,9 @@ impl csi::node_server::Node for Service {
                 .await;
         let message =
             found.as_ref().map_or_else(Status::message, |_| "the mount answers").to_owned();
-        Ok(Response::new(csi::NodeGetVolumeStatsResponse {
+        Ok(csi::NodeGetVolumeStatsResponse {
             volume_condition: Some(csi::VolumeCondition { abnormal: found.is_err(), message }),
             usage: found.as_ref().map(usage).unwrap_or_default(),
-        }))
-    }
-
-    async fn node_expand_volume(
-        &self,
-        _: Request<csi::NodeExpandVolumeRequest>,
-    ) -> Reply<csi::NodeExpandVolumeResponse> {
-        not_offered()
+        })
     }
 }

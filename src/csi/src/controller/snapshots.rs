@@ -1,14 +1,13 @@
 //! The snapshots of the driver's volumes. It does not see others.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use bpfman_csi::v1 as csi;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tonic::Status;
 
 use super::cluster::Cluster;
+use crate::messages as csi;
 use crate::names::{Name, SnapshotId, VolumeId};
 
 #[derive(Deserialize)]
@@ -28,11 +27,14 @@ pub struct Row {
 
 impl Row {
     fn describe(&self, volume: VolumeId) -> csi::Snapshot {
-        let time = self.time.parse::<jiff::Timestamp>().ok().map(SystemTime::from);
+        let time = self.time.parse::<jiff::Timestamp>().ok();
         csi::Snapshot {
             source_volume_id: volume.to_string(),
             snapshot_id: SnapshotId { volume, number: self.id }.to_string(),
-            creation_time: time.map(prost_types::Timestamp::from),
+            creation_time: time.map(|time| csi::Timestamp {
+                seconds: time.as_second(),
+                nanos: time.subsec_nanosecond(),
+            }),
             ready_to_use: true,
             ..Default::default()
         }
@@ -117,7 +119,7 @@ pub async fn page(
     let entries = rest
         .by_ref()
         .take(count)
-        .map(|(_, of)| csi::list_snapshots_response::Entry { snapshot: Some(of) })
+        .map(|(_, of)| csi::SnapshotEntry { snapshot: Some(of) })
         .collect();
     Ok(csi::ListSnapshotsResponse {
         entries,

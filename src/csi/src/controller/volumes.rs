@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bpfman_csi::v1::CapacityRange;
 use futures::FutureExt;
 use ministry_client::{Caller, FsError, InodeId, XattrMode};
 use serde::Deserialize;
@@ -11,6 +10,7 @@ use tonic::{Code, Status};
 
 use super::cluster::{Cluster, Tree, status};
 use super::snapshots;
+use crate::messages::CapacityRange;
 use crate::names::{SnapshotId, VolumeId};
 
 const DEFAULT_BYTES: i64 = 1 << 30;

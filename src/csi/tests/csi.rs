@@ -1,20 +1,23 @@
 //! `ministry-csi` with a real cluster, called as Kubernetes would. `tests/install/parts` has the test with a kubelet.
 
-use std::io::Write;
-use std::path::PathBuf;
-use std::process::Command;
+mod client;
+#[expect(dead_code, reason = "the driver uses the rest")]
+#[path = "../src/messages.rs"]
+mod messages;
 
-use bpfman_csi::v1::controller_client::ControllerClient;
-use bpfman_csi::v1::node_client::NodeClient;
-use bpfman_csi::v1::volume_capability::{AccessMode, AccessType, MountVolume, access_mode};
-use bpfman_csi::v1::*;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Cluster, Program, cluster, wait};
+use prost::Message;
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint};
 
-use crate::{MINUTE, text};
+use crate::messages::*;
 
+const MINUTE: Duration = Duration::from_secs(60);
 const MIB: i64 = 1 << 20;
 
 /// Makes a call on a new connection. Other fields of the request are empty.
@@ -22,11 +25,7 @@ macro_rules! call {
     ($driver:expr, $service:ident.$method:ident($request:ident { $($field:ident: $value:expr),* $(,)? })) => {{
         #[allow(clippy::needless_update, clippy::useless_conversion)]
         let request = $request { $($field: $value.into(),)* ..Default::default() };
-        let reply = $driver.runtime.block_on(async { $driver.$service().$method(request).await });
-        reply.map(tonic::Response::into_inner).map_err(|error| {
-            println!("{}: {}", stringify!($method), error.message());
-            error.code()
-        })
+        $driver.call(stringify!($service), stringify!($method), &request.encode_to_vec())
     }};
 }
 
@@ -37,15 +36,19 @@ struct Driver {
     cluster: Cluster,
 }
 
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
 fn capability(flags: &str) -> VolumeCapability {
     let mount_flags = flags.split_whitespace().map(String::from).collect();
     VolumeCapability {
-        access_mode: Some(AccessMode { mode: access_mode::Mode::MultiNodeMultiWriter.into() }),
-        access_type: Some(AccessType::Mount(MountVolume {
+        access_mode: Some(AccessMode { mode: Mode::MultiNodeMultiWriter.into() }),
+        mount: Some(MountVolume {
             mount_flags,
             volume_mount_group: "2000".into(),
             ..Default::default()
-        })),
+        }),
     }
 }
 
@@ -99,19 +102,18 @@ impl Driver {
         )
     }
 
-    fn channel(&self, service: &str) -> Channel {
-        let socket = self.path(service);
-        Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(
-            move |_| tokio::net::UnixStream::connect(socket.clone()),
-        ))
-    }
-
-    fn controller(&self) -> ControllerClient<Channel> {
-        ControllerClient::new(self.channel("controller"))
-    }
-
-    fn node(&self) -> NodeClient<Channel> {
-        NodeClient::new(self.channel("node"))
+    fn call<T: Message + Default>(
+        &self,
+        service: &str,
+        method: &str,
+        request: &[u8],
+    ) -> Result<T, Code> {
+        let body = [&client::prefix(request), request].concat();
+        let reply = self.runtime.block_on(async {
+            let stream = tokio::net::UnixStream::connect(self.path(&service.to_lowercase())).await;
+            client::call(stream.unwrap(), &format!("{service}/{method}"), body).await
+        })?;
+        Ok(T::decode(&reply[..]).unwrap())
     }
 
     fn create(
@@ -131,68 +133,64 @@ impl Driver {
         range: CapacityRange,
         snapshot: Option<&str>,
     ) -> Result<Volume, Code> {
-        let source = |id: &str| {
-            volume_content_source::Type::Snapshot(volume_content_source::SnapshotSource {
-                snapshot_id: id.into(),
-            })
-        };
-        let reply = call!(
+        let source = |id: &str| SnapshotSource { snapshot_id: id.into() };
+        let reply: Result<CreateVolumeResponse, Code> = call!(
             self,
-            controller.create_volume(CreateVolumeRequest {
+            Controller.CreateVolume(CreateVolumeRequest {
                 name: name,
                 capacity_range: range,
                 volume_capabilities: [capability("")],
                 parameters: [("directory".to_owned(), directory.to_owned())],
                 volume_content_source: snapshot
-                    .map(|id| VolumeContentSource { r#type: Some(source(id)) }),
+                    .map(|id| VolumeContentSource { snapshot: Some(source(id)) }),
             })
         );
         Ok(reply?.volume.unwrap())
     }
 
     fn delete(&self, id: &str) -> Result<(), Code> {
-        call!(self, controller.delete_volume(DeleteVolumeRequest { volume_id: id })).map(drop)
+        call!(self, Controller.DeleteVolume(DeleteVolumeRequest { volume_id: id }))
     }
 
     fn expand(&self, id: &str, mib: i64) -> Result<i64, Code> {
         call!(
             self,
-            controller.controller_expand_volume(ControllerExpandVolumeRequest {
+            Controller.ControllerExpandVolume(ControllerExpandVolumeRequest {
                 volume_id: id,
                 capacity_range: size(mib)
             })
         )
-        .map(|of| of.capacity_bytes / MIB)
+        .map(|of: ControllerExpandVolumeResponse| of.capacity_bytes / MIB)
     }
 
     fn snapshot(&self, id: &str, name: &str) -> Result<Snapshot, Code> {
         call!(
             self,
-            controller.create_snapshot(CreateSnapshotRequest { source_volume_id: id, name: name })
+            Controller.CreateSnapshot(CreateSnapshotRequest { source_volume_id: id, name: name })
         )
-        .map(|of| of.snapshot.unwrap())
+        .map(|of: CreateSnapshotResponse| of.snapshot.unwrap())
     }
 
     fn delete_snapshot(&self, id: &str) {
-        call!(self, controller.delete_snapshot(DeleteSnapshotRequest { snapshot_id: id })).unwrap();
+        let () = call!(self, Controller.DeleteSnapshot(DeleteSnapshotRequest { snapshot_id: id }))
+            .unwrap();
     }
 
     fn stage(&self, id: &str, flags: &str) -> Result<(), Code> {
         call!(
             self,
-            node.node_stage_volume(NodeStageVolumeRequest {
+            Node.NodeStageVolume(NodeStageVolumeRequest {
                 volume_id: id,
                 staging_target_path: self.path("staged"),
                 volume_capability: capability(flags)
             })
         )
-        .map(drop)
     }
 
     fn publish(&self, id: &str, pod: &str, is_read_only: bool) -> Result<(), Code> {
         call!(
             self,
-            node.node_publish_volume(NodePublishVolumeRequest {
+            Node.NodePublishVolume(NodePublishVolumeRequest {
                 volume_id: id,
                 staging_target_path: self.path("staged"),
                 target_path: self.path(pod),
@@ -200,24 +198,22 @@ impl Driver {
                 readonly: is_read_only,
             })
         )
-        .map(drop)
     }
 
     fn unpublish(&self, id: &str, pod: &str) -> Result<(), Code> {
         call!(
             self,
-            node.node_unpublish_volume(NodeUnpublishVolumeRequest {
+            Node.NodeUnpublishVolume(NodeUnpublishVolumeRequest {
                 volume_id: id,
                 target_path: self.path(pod)
             })
         )
-        .map(drop)
     }
 
     fn statistics(&self, id: &str, pod: &str) -> Result<NodeGetVolumeStatsResponse, Code> {
         call!(
             self,
-            node.node_get_volume_stats(NodeGetVolumeStatsRequest {
+            Node.NodeGetVolumeStats(NodeGetVolumeStatsRequest {
                 volume_id: id,
                 volume_path: self.path(pod)
             })
@@ -270,10 +266,10 @@ fn calls_about_volumes_and_snapshots_can_be_repeated() {
     assert_eq!(driver.snapshot("new/b", "first"), Err(Code::AlreadyExists));
     let (second, mut token) = (driver.snapshot("new/b", "second").unwrap(), String::new());
     for expected in [&first, &second] {
-        let page = call!(
+        let page: ListSnapshotsResponse = call!(
             driver,
-            controller
-                .list_snapshots(ListSnapshotsRequest { max_entries: 1, starting_token: token })
+            Controller
+                .ListSnapshots(ListSnapshotsRequest { max_entries: 1, starting_token: token })
         )
         .unwrap();
         assert_eq!(page.entries[0].snapshot.as_ref().unwrap().snapshot_id, expected.snapshot_id);
@@ -359,9 +355,9 @@ fn pods_share_a_mount_that_outlives_the_node_service() {
     driver.delete(id).unwrap();
     for _ in 0..2 {
         assert_eq!(["one", "two"].map(|pod| driver.unpublish(id, pod)), [Ok(()); 2]);
-        call!(
+        let () = call!(
             driver,
-            node.node_unstage_volume(NodeUnstageVolumeRequest {
+            Node.NodeUnstageVolume(NodeUnstageVolumeRequest {
                 volume_id: id,
                 staging_target_path: driver.path("staged")
             })
