@@ -9,6 +9,8 @@ use ministry_types::mutant;
 
 /// The unit that a disk writes as a whole when it loses power.
 const SECTOR_BYTES: usize = 512;
+/// Two unrelated sectors share two bytes on average.
+const CLEAR_LEAD: usize = 6;
 
 /// The result for one block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +54,8 @@ pub(super) fn count(copies: &[Digest], preferred: Option<usize>) -> Verdict {
 /// Returns the first copy of a block, with each sector in which all the others agree replaced by theirs. After a loss of
 /// power, all copies may differ by torn writes, but those of good disks are equal in each byte that was synced.
 ///
-/// `is_free`: any unsynced write may be lost. Where the others differ, the sector then wins that contradicts the fewest
-/// bytes on which the rest agree. Sectors are never mixed, because programs rely on them as a whole.
+/// `is_free`: any unsynced write may be lost. Where the others differ, one of their sectors then wins if they [refute](refutation)
+/// the first. Sectors are never mixed, because programs rely on them as a whole.
 pub(super) fn merge_sectors(mine: &[u8], others: &[impl AsRef<[u8]>], is_free: bool) -> Vec<u8> {
     let mut merged = Vec::with_capacity(mine.len());
     for (at, own) in mine.chunks(SECTOR_BYTES).enumerate() {
@@ -61,12 +63,21 @@ pub(super) fn merge_sectors(mine: &[u8], others: &[impl AsRef<[u8]>], is_free: b
         let all = Vec::from_iter(std::iter::once(own).chain(theirs));
         let are_agreed = all[1..].windows(2).all(|pair| pair[0] == pair[1]);
         let winner = match all.len() >= 3 && (are_agreed || is_free) {
-            true => (0..all.len()).min_by_key(|one| contradictions(&all, *one)).unwrap_or(0),
+            true => refutation(&all).unwrap_or(0),
             false => 0,
         };
         merged.extend_from_slice(all[winner]);
     }
     merged
+}
+
+/// Returns the copy that is to replace the first one: all the others confirm each byte that this changes, or contradict the
+/// first copy far more often. A narrow lead is not enough, because a bad copy and a good one can share bytes by chance.
+fn refutation(copies: &[&[u8]]) -> Option<usize> {
+    let own = contradictions(copies, 0);
+    let (least, best) = (1..copies.len()).map(|one| (contradictions(copies, one), one)).min()?;
+    let changed = copies[0].iter().zip(copies[best]).filter(|(one, other)| one != other).count();
+    (changed == own || own > CLEAR_LEAD * (least + 1)).then_some(best)
 }
 
 /// Returns the number of bytes in which one copy differs from all the others, while these agree.
@@ -113,6 +124,13 @@ mod tests {
             assert_eq!(merge_sectors(&mine, &others, is_free), block([7, 2, 3]));
             assert_eq!(merge_sectors(&mine, &others[..1], is_free), mine);
         }
+    }
+
+    #[test]
+    fn an_old_copy_does_not_win_by_the_bytes_that_it_shares_with_each_good_one() {
+        let [old, synced, new] = [b"1 idle alice", b"2 busy alice", b"2 idle bobby"];
+        assert_eq!(merge_sectors(synced, &[old, new], true), synced);
+        assert_eq!(merge_sectors(new, &[synced, old], true), new);
     }
 
     #[test]

@@ -333,6 +333,7 @@ impl Poll<'_> {
         if merged == blocks[0] {
             return Ok(());
         }
+        self.copies.mend(self.copies.me(), Mend::Keep(bytes.clone())).await?;
         let length = places.iter().filter_map(|at| self.length(*at)).max();
         self.copies.write(self.copies.me(), bytes.start, merged.into(), length).await
     }
