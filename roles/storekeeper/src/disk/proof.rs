@@ -31,7 +31,7 @@ impl Registered {
         }
     }
 
-    pub fn into_marks(self) -> Vec<TruncateMark> {
+    pub(crate) fn into_marks(self) -> Vec<TruncateMark> {
         if let Registered::Exists(marks) = self { marks } else { Vec::new() }
     }
 }

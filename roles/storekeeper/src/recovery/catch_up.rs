@@ -45,6 +45,7 @@ use futures::future::join_all;
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::pools::COPIES_MIN;
+use ministry_types::stores::Replica;
 use ministry_types::{
     Epoch, GroupRange, Incarnation, InodeId, NodeId, ObjectId, PgId, UncertainRegions, mutant,
 };
@@ -74,6 +75,9 @@ const MAP_PAUSE: Duration = Duration::from_millis(20);
 /// Time for which a member waits for another one that only has to sync its disk.
 const FIRST_SLAVE_AWAITED_FOR: Duration = Duration::from_secs(30);
 const NOT_NEEDED: &str = "it has failed, or this node is no longer master";
+
+/// The ranges that must be compared in each file.
+type Files = BTreeMap<InodeId, Vec<Range<u64>>>;
 
 /// Makes one attempt to bring a member up to date in each of these groups. None waits for the others.
 pub(super) async fn bring_back(
@@ -199,6 +203,7 @@ impl Return<'_> {
         self.note_if_alone();
         let resumed = changes.resume(pg, node, process, view.standing(pg));
         let knowledge = self.returner().knowledge().await.map_err(reason)?;
+        let is_retry = resumed.is_some();
         let mut rest = match resumed {
             Some(rest) if !mutant!("comparison-begins-again") => rest,
             _ => knowledge.differences(),
@@ -206,7 +211,7 @@ impl Return<'_> {
         if !rest.is_empty() {
             self.returner().await_returning_witness().await;
         }
-        let result = self.complete(&mut rest, &knowledge).await;
+        let result = self.complete(&mut rest, &knowledge, is_retry).await;
         match result {
             Ok(_) => groups.offer(pg, node),
             Err(_) => {
@@ -263,18 +268,21 @@ impl Return<'_> {
     }
 
     /// Makes the member equal and durable. Removes from `rest` what is done. Returns the number of copied bytes.
-    async fn complete(&self, rest: &mut Missed, knowledge: &Knowledge) -> Result<u64, String> {
+    async fn complete(
+        &self,
+        rest: &mut Missed,
+        knowledge: &Knowledge,
+        is_retry: bool,
+    ) -> Result<u64, String> {
         let replication = &self.recovery.replication;
-        let mut removed = rest.files(usize::MAX);
-        self.progress.expect(removed.len() as u64);
+        let files = rest.files(usize::MAX);
+        self.progress.expect(files.len() as u64);
         for span in rest.spans() {
             self.progress.expect(self.list_here(span.clone(), usize::MAX).await?.len() as u64);
         }
         // These first, because a full member needs their space for the others.
-        let shard = self.objects.shard;
-        removed.retain(|&inode, _| replication.local.is_purged(ObjectId { inode, shard }));
-        let (mut copied, mut waits_since) =
-            (self.compare_all(removed, knowledge, rest).await, None);
+        let shrunk = self.shrunk(files, is_retry).await;
+        let (mut copied, mut waits_since) = (self.compare_all(shrunk, knowledge, rest).await, None);
         loop {
             if !self.is_needed() {
                 return Err(NOT_NEEDED.to_owned());
@@ -301,13 +309,28 @@ impl Return<'_> {
         Ok(copied)
     }
 
+    /// Returns those of these files that free space at the member. Only a retry looks for truncated ones, which costs requests.
+    async fn shrunk(&self, files: Files, is_retry: bool) -> Files {
+        let Return { recovery, since, node, .. } = *self;
+        let judged = files.into_iter().map(|(inode, ranges)| async move {
+            let object = ObjectId { inode, shard: self.objects.shard };
+            let copies = Copies { recovery, since, object };
+            let is_cut = is_retry && ranges.last().is_some_and(|last| last.end == ALL_BYTES.end);
+            let frees_space = recovery.replication.local.is_purged(object)
+                || (is_cut
+                    && self.is_needed()
+                    && matches!(copies.survey(&[node]).await.as_deref(), Ok([
+                    (_, Replica::Usable { length: mine, .. }),
+                    (_, Replica::Usable { length: theirs, .. }),
+                ]) if mine < theirs));
+            frees_space.then_some((inode, ranges))
+        });
+        let judged = futures::stream::iter(judged).buffer_unordered(FLIGHT_STEPS_MAX);
+        judged.filter_map(std::future::ready).collect().await
+    }
+
     /// As [`Return::compare`], for several files at once.
-    async fn compare_all(
-        &self,
-        files: BTreeMap<InodeId, Vec<Range<u64>>>,
-        knowledge: &Knowledge,
-        rest: &mut Missed,
-    ) -> u64 {
+    async fn compare_all(&self, files: Files, knowledge: &Knowledge, rest: &mut Missed) -> u64 {
         let (rest, mut copied) = (Mutex::new(rest), 0);
         let compared = files
             .into_iter()

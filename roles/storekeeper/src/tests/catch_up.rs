@@ -307,6 +307,22 @@ async fn a_returning_member_learns_of_each_file_of_a_purged_list() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_member_first_learns_of_the_removal_that_makes_room() {
+    let (store, object) = return_with_room_from(DataAction::Purge, Vec::new()).await;
+    assert!(store.is_purged(object.inode));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_first_learns_of_the_truncation_that_makes_room() {
+    let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
+    let (store, object) = return_with_room_from(action, vec![mark(1, 8_192)]).await;
+    assert_eq!(store.allocated(object, 0, CHUNK).unwrap(), 8_192);
+}
+
+/// A full member misses many new files, and this change of a large one. Returns its store when it is in sync again.
+async fn return_with_room_from(
+    action: DataAction,
+    truncates: Vec<TruncateMark>,
+) -> (Arc<ministry_storage::ChunkStore>, ObjectId) {
     let mut cluster = Cluster::new(3);
     cluster.environment.threads = crate::Threads::InPlace;
     for id in cluster.members(0) {
@@ -317,7 +333,7 @@ async fn a_full_member_first_learns_of_the_removal_that_makes_room() {
     let (client, away, map) =
         (cluster.client(1), cluster.members(0)[2], Arc::clone(&cluster.map.borrow()));
     let inodes = (1..).map(InodeId).filter(|inode| map.group_of(*inode, 0) == Some(PgId(0)));
-    // The removed one comes after more files than are compared at once.
+    // The large one comes after more files than are compared at once.
     let mut inodes = Vec::from_iter(inodes.take(200));
     let inode = inodes.pop().unwrap();
     client.write(inode, 0, bytes(1, 4 << 20), CHUNK, &[], soon()).await.unwrap();
@@ -330,10 +346,9 @@ async fn a_full_member_first_learns_of_the_removal_that_makes_room() {
     for inode in inodes {
         client.write(inode, 0, bytes(2, 4_096), CHUNK, &[], soon()).await.unwrap();
     }
-    let (shard, action) = (ShardId(0), DataAction::Purge);
-    let purge = DataQuestion { shard, inode, truncates: Vec::new(), action };
-    cluster.router(Subject::Node(node(1))).ask(&purge, &Bytes::new(), soon()).await.unwrap();
+    let change = DataQuestion { shard: ShardId(0), inode, truncates, action };
+    cluster.router(Subject::Node(node(1))).ask(&change, &Bytes::new(), soon()).await.unwrap();
     cluster.start(away);
     cluster.until_whole().await;
-    assert!(cluster.stores[&away].is_purged(inode));
+    (Arc::clone(&cluster.stores[&away]), ObjectId { inode, shard: change.shard })
 }
