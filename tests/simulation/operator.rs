@@ -15,9 +15,9 @@ use ministry_types::migration::{Migration, MigrationOptions};
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::snapshots::{Snapshot, SnapshotId, Snapshots};
 use ministry_types::volumes::{VolumeId, Volumes};
-use ministry_types::{InodeId, LogIndex, MinistryId, NodeId};
+use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, ObjectId};
 use ministry_wire::admin::{
-    AdminClient, AdminError, MigrationGoal, MigrationRequest, Status, WantedClerks,
+    AdminClient, AdminError, MigrationGoal, MigrationRequest, ScrubPart, Status, WantedClerks,
 };
 use ministry_wire::checkup::ClusterHealth;
 use ministry_wire::revival::REVIVAL_TIME_MAX;
@@ -108,6 +108,20 @@ impl Operator {
     pub fn new(link: Link, security: Arc<Security>) -> Operator {
         let dialer = Dialer::new(Arc::new(link), security, Revocations::default());
         Operator { peers: Peers::new(Arc::new(dialer)) }
+    }
+
+    /// Ends a dispute as `scrub --prefer` does. `master`: the number of the object's master.
+    pub async fn prefer(&self, master: usize, node: NodeId, object: ObjectId) {
+        let begin = move |admin: AdminClient, context| async move {
+            admin.scrub_part(context, ScrubPart::Prefer { node, objects: vec![object] }).await
+        };
+        while self.ask(master, begin).await != Some(true) {
+            sleep(AGAIN).await;
+        }
+        let look = |admin: AdminClient, context| async move { admin.scrubbed_part(context).await };
+        while self.ask(master, look).await.is_none_or(|report| report.is_running) {
+            sleep(AGAIN).await;
+        }
     }
 
     /// Returns its connections.

@@ -280,10 +280,14 @@ impl Stage<'_> {
         let has_bitten = self.inflict(node, plan.fault, &earlier)?;
         plan.meanwhile.map_or(Some(()), |job| self.work(job))?;
         self.start(&down)?;
+        let mut missed_cuts = BTreeSet::new();
         for step in &plan.then {
             trace::note(format_args!("then {step:?}"));
+            let (was_whole, before) = (is_whole(self.run), self.cuts());
             self.step(*step)?;
             if plan.is_silent() && matches!(step, Step::Work(_)) {
+                let cut = &self.cuts() - &before;
+                missed_cuts.extend(cut.iter().filter(|_| !was_whole).map(|(file, _)| *file));
                 self.pass(SETTLED)?;
             }
         }
@@ -293,6 +297,7 @@ impl Stage<'_> {
         // A scrub trusts the open files of recent changes.
         self.pass(if plan.down == Down::Nobody { SETTLED } else { 1 })?;
         scrub(self.run)?;
+        missed_cuts.into_iter().try_for_each(|file| self.choose_right_copy(file))?;
         self.compare_replicas()?;
         self.work(Job::Read)?;
         self.pass(REPORTED)?;
@@ -306,6 +311,31 @@ impl Stage<'_> {
             ));
         }
         self.pass(1)
+    }
+
+    /// Returns the number of each file, and how often it was truncated.
+    fn cuts(&self) -> BTreeSet<(usize, usize)> {
+        self.files.all.lock().iter().map(|file| file.cuts).enumerate().collect()
+    }
+
+    /// A member that has missed a truncation has no vote on that file, so the good node and the bad one can be left in a dispute.
+    /// The right copy must have survived, and an operator chooses it. That changes no block on which two members agree.
+    fn choose_right_copy(&mut self, number: usize) -> Option<()> {
+        self.work(Job::Inspect)?;
+        let (file, object) = (self.files.all.lock()[number].clone(), self.objects()[number]);
+        let (map, world) = (self.run.map(), &self.run.world);
+        let is_right = |node: &usize| {
+            let (bytes, marks) = (0..file.bytes.len() as u64, file.attributes.layout.marks());
+            world.stored_now(*node, object, bytes, marks).is_ok_and(|stored| stored == file.bytes)
+        };
+        let group = map.pgs.get(map.pools.group_of(object))?;
+        let right = group.members.iter().filter_map(|id| world.number(*id)).find(is_right);
+        let (right, master) = (world.id(right.expect("a right copy")), world.number(group.master)?);
+        let choose = move |shared: crate::history::Shared, link, who, _| async move {
+            Operator::new(link, who).prefer(master, right, object).await;
+            shared.works(false);
+        };
+        self.run.guest("choice", Subject::Operator, choose, STEP).then_some(())
     }
 
     fn pass(&mut self, milliseconds: u64) -> Option<()> {

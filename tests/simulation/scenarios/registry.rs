@@ -22,9 +22,10 @@ const PAUSE: u64 = 500;
 fn expect(run: &mut Run, file: InodeId, is_right: fn(&Registered) -> bool) -> Option<()> {
     let (sender, mut receiver) = oneshot::channel();
     let (_map, map) = watch::channel(Arc::new(run.map().clone()));
+    let master = run.world.id(0);
     run.world.start_guest(
         "master",
-        Subject::Node(run.world.id(0)),
+        |_| Subject::Node(master),
         move |link, who, _| async move {
             drop(
                 sender.send(
@@ -45,8 +46,13 @@ pub fn play(run: &mut Run) -> Option<()> {
     run.come_up().then_some(())?;
     let writer = start_with(run, "writer", Caching::Full, |client| async move {
         let (own, flags) = (mkdir(&client, InodeId::ROOT, "own").await?, OpenFlags::READ_WRITE);
+        // Meanwhile the client gets the directory, and numbers for its files.
+        mkdir(&client, own, "first").await?;
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         let (_, file) = client.create_and_open(&me(), own, b"staged", 0o644, flags, true).await?;
         client.write(&file, 0, vec![1; 20_000].into()).await?;
+        client.close(file).await;
+        client.flush_all().await?;
         Ok(client)
     });
     let stored = |run: &Run| (0..node_count()).find_map(|node| run.world.objects(node).pop());

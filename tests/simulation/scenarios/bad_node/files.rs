@@ -45,6 +45,8 @@ pub enum Job {
 pub struct File {
     pub attributes: Attributes,
     pub bytes: Vec<u8>,
+    /// How often it was truncated.
+    pub cuts: usize,
 }
 
 /// Clones share the files.
@@ -93,7 +95,7 @@ impl Files {
     }
 
     async fn create(&self, client: &Client, rng: &mut SmallRng) -> Result<(), FsError> {
-        let mut file = File { attributes: create(client, rng).await?, bytes: Vec::new() };
+        let mut file = File { attributes: create(client, rng).await?, bytes: Vec::new(), cuts: 0 };
         let length = rng.random_range(SIZES);
         change(client, &mut file, Change::Write { offset: 0, length }, rng).await?;
         self.promise(&file);
@@ -197,7 +199,10 @@ async fn change(
             file.bytes.resize(file.bytes.len().max(offset + length), 0);
             file.bytes[offset..offset + length].copy_from_slice(&data);
         }
-        Change::Resize(size) => file.bytes.resize(size, 0),
+        Change::Resize(size) => {
+            file.bytes.resize(size, 0);
+            file.cuts += 1;
+        }
         Change::Punch { offset, length } => file.bytes[offset..offset + length].fill(0),
     }
     Ok(())
@@ -219,7 +224,7 @@ async fn read(client: &Client, file: &File) -> Result<(), FsError> {
 }
 
 async fn copy(client: &Client, file: &File, rng: &mut SmallRng) -> Result<(), FsError> {
-    let copy = File { attributes: create(client, rng).await?, bytes: file.bytes.clone() };
+    let copy = File { attributes: create(client, rng).await?, ..file.clone() };
     let (source, target) = (open(client, file).await?, open(client, &copy).await?);
     let mut done = 0;
     while done < file.bytes.len() as u64 {
