@@ -72,8 +72,6 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(10);
 /// Pause while a member learns the newest cluster map.
 const MAP_PAUSE: Duration = Duration::from_millis(20);
-/// Time for which a member waits for another one that only has to sync its disk.
-const FIRST_SLAVE_AWAITED_FOR: Duration = Duration::from_secs(30);
 const NOT_NEEDED: &str = "it has failed, or this node is no longer master";
 
 /// The ranges that must be compared in each file.
@@ -243,9 +241,9 @@ impl Return<'_> {
             && (waits_since.is_some() || !dirty.regions(changes, self.pg).is_empty());
         let refused = groups.flush(self.pg, self.node, must_be_first);
         if refused.is_none()
-            && waits_since.get_or_insert_with(Instant::now).elapsed() >= FIRST_SLAVE_AWAITED_FOR
+            && groups
+                .displace_levelled(self.pg, waits_since.get_or_insert_with(Instant::now).elapsed())
         {
-            groups.fail_levelled(self.pg, "another member has waited too long for it");
             *waits_since = Some(Instant::now());
         }
         refused

@@ -25,6 +25,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, mutant};
@@ -36,6 +37,9 @@ use tokio::sync::watch;
 use super::progress::Progress;
 use super::unfinished::Changes;
 use super::view::ClusterView;
+
+/// Time for which a member waits at first for another one that only has to sync its disk.
+const FIRST_SLAVE_AWAITED_FOR: Duration = Duration::from_secs(30);
 
 /// The state of the groups of which this node is master.
 #[derive(Debug)]
@@ -57,6 +61,8 @@ struct State {
     refused: BTreeSet<(PgId, NodeId, InodeId)>,
     /// In-sync members that keep a takeover from ending, with the epoch in which this node became master.
     unfit: BTreeMap<PgId, (Epoch, NodeId)>,
+    /// How long the first slave of a group is awaited. That doubles, so that two slow members do not displace each other for ever.
+    patience: BTreeMap<PgId, Duration>,
     /// Members with a task that brings them up to date.
     returning: BTreeMap<NodeId, Returning>,
 }
@@ -335,10 +341,23 @@ impl Groups {
         });
     }
 
-    /// As [`Groups::fail_joining`], for each member that is equal to this master, but not in sync yet.
-    pub fn fail_levelled(&self, pg: PgId, reason: &str) {
-        let levelled = Vec::from_iter(self.state.lock().levelled(pg));
-        levelled.into_iter().for_each(|node| self.fail_joining(pg, node, reason));
+    /// A member has waited so long for another one to become the first slave. If that is too long, the other one fails, and this
+    /// returns `true`.
+    pub fn displace_levelled(&self, pg: PgId, waited: Duration) -> bool {
+        let levelled = {
+            let mut state = self.state.lock();
+            let levelled = Vec::from_iter(state.levelled(pg));
+            let patience = state.patience.entry(pg).or_insert(FIRST_SLAVE_AWAITED_FOR);
+            if waited < *patience || levelled.is_empty() {
+                return false;
+            }
+            *patience *= 2;
+            levelled
+        };
+        for node in levelled {
+            self.fail_joining(pg, node, "another member has waited too long for it");
+        }
+        true
     }
 
     /// A member runs as this process. If another one was being brought up to date, that has failed.
@@ -444,6 +463,7 @@ impl Groups {
         {
             let mut state = self.state.lock();
             let state = &mut *state;
+            state.patience.retain(|pg, _| map.pgs.get(*pg).is_some_and(|of| of.in_sync.len() < 2));
             state.joining.retain(|(pg, node), joining| {
                 let Some(group) = map.pgs.get(*pg) else { return false };
                 let is_over =

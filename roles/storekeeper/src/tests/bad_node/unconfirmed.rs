@@ -124,3 +124,17 @@ async fn no_wait_is_so_long_that_both_members_return_on_the_word_of_a_lone_maste
     bench.scrub(None).await;
     assert!(bench.are_right()[2] && !bench.reads_wrongly().await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn of_two_members_with_slow_syncs_one_gets_enough_time() {
+    let mut bench = Bench::new().await;
+    bench.strand_master(Wrong::Not).await;
+    let (groups, pg) = (&bench.keeper(0).replication.groups, PgId(0));
+    for (member, is_displaced) in [(1, true), (2, false)] {
+        let node = bench.members[member];
+        groups.join(pg, node, bench.cluster.incarnation(node));
+        assert_eq!(groups.flush(pg, node, true), Some(Vec::new()));
+        groups.displace_levelled(pg, Duration::from_secs(45));
+        assert_eq!(groups.is_joining(pg, node), !is_displaced);
+    }
+}
