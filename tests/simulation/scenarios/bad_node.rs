@@ -322,7 +322,8 @@ impl Stage<'_> {
     /// The right copy must have survived, and an operator chooses it. That changes no block on which two members agree.
     fn choose_right_copy(&mut self, number: usize) -> Option<()> {
         self.work(Job::Inspect)?;
-        let (file, object) = (self.files.all.lock()[number].clone(), self.objects()[number]);
+        let object = self.objects()[number];
+        let file = self.files.all.lock()[number].clone();
         let (map, world) = (self.run.map(), &self.run.world);
         let is_right = |node: &usize| {
             let (bytes, marks) = (0..file.bytes.len() as u64, file.attributes.layout.marks());

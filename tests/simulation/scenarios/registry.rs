@@ -18,6 +18,8 @@ use crate::world::node_count;
 
 /// Shorter than the time after which a client sends staged content to its ministry, in milliseconds.
 const PAUSE: u64 = 500;
+/// Time after which the president knows the free space of all nodes.
+const DISKS_REPORTED: u64 = 3_000;
 
 fn expect(run: &mut Run, file: InodeId, is_right: fn(&Registered) -> bool) -> Option<()> {
     let (sender, mut receiver) = oneshot::channel();
@@ -43,13 +45,13 @@ fn expect(run: &mut Run, file: InodeId, is_right: fn(&Registered) -> bool) -> Op
 }
 
 pub fn play(run: &mut Run) -> Option<()> {
-    run.come_up().then_some(())?;
+    (run.come_up() && run.steps(DISKS_REPORTED)).then_some(())?;
     let writer = start_with(run, "writer", Caching::Full, |client| async move {
         let (own, flags) = (mkdir(&client, InodeId::ROOT, "own").await?, OpenFlags::READ_WRITE);
-        // Meanwhile the client gets the directory, and numbers for its files.
-        mkdir(&client, own, "first").await?;
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         let (_, file) = client.create_and_open(&me(), own, b"staged", 0o644, flags, true).await?;
+        // After its first write, a client asks whether storage has room. It stages nothing before the answer.
+        client.write(&file, 0, vec![1].into()).await?;
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         client.write(&file, 0, vec![1; 20_000].into()).await?;
         client.close(file).await;
         client.flush_all().await?;

@@ -72,6 +72,8 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 const TRY_AGAIN_MAX: Duration = Duration::from_secs(10);
 /// Pause while a member learns the newest cluster map.
 const MAP_PAUSE: Duration = Duration::from_millis(20);
+/// A shorter file frees little, and may have been written anew with more.
+const LARGE_BYTES: u64 = 1 << 20;
 const NOT_NEEDED: &str = "it has failed, or this node is no longer master";
 
 /// The ranges that must be compared in each file.
@@ -317,10 +319,7 @@ impl Return<'_> {
             let frees_space = recovery.replication.local.is_purged(object)
                 || (is_cut
                     && self.is_needed()
-                    && matches!(copies.survey(&[node]).await.as_deref(), Ok([
-                    (_, Replica::Usable { length: mine, .. }),
-                    (_, Replica::Usable { length: theirs, .. }),
-                ]) if mine < theirs));
+                    && matches!(copies.survey(&[node]).await.as_deref(), Ok(&[(_, mine), (_, theirs)]) if may_shrink(theirs, mine)));
             frees_space.then_some((inode, ranges))
         });
         let judged = futures::stream::iter(judged).buffer_unordered(FLIGHT_STEPS_MAX);
@@ -444,6 +443,16 @@ impl Return<'_> {
         let answer = deliver(&delivery, request, &Bytes::new(), |_| {}).await.map_err(reason)?;
         answer.ok_or_else(|| NOT_NEEDED.to_owned())
     }
+}
+
+/// Returns whether a copy may take less space when it has become like another one.
+fn may_shrink(from: Replica, to: Replica) -> bool {
+    let (Replica::Usable { length: old, .. }, Replica::Usable { length: new, .. }) = (from, to)
+    else {
+        return false;
+    };
+    // A program can go on writing a truncated log at its old end.
+    new < old || (to.sequence() > from.sequence() && old > LARGE_BYTES)
 }
 
 /// Returns why an attempt has failed.

@@ -71,13 +71,15 @@ pub(super) fn merge_sectors(mine: &[u8], others: &[impl AsRef<[u8]>], is_free: b
     merged
 }
 
-/// Returns the copy that is to replace the first one: all the others confirm each byte that this changes, or contradict the
-/// first copy far more often. A narrow lead is not enough, because a bad copy and a good one can share bytes by chance.
+/// Returns the copy that is to replace the first one: all the others confirm each byte that this changes, or the first copy is
+/// contradicted far more often than any other. A narrow lead is not enough, because a bad copy and a good one can share bytes by chance.
 fn refutation(copies: &[&[u8]]) -> Option<usize> {
     let own = contradictions(copies, 0);
     let (least, best) = (1..copies.len()).map(|one| (contradictions(copies, one), one)).min()?;
     let changed = copies[0].iter().zip(copies[best]).filter(|(one, other)| one != other).count();
-    (changed == own || own > CLEAR_LEAD * (least + 1)).then_some(best)
+    let most = (1..copies.len()).map(|one| contradictions(copies, one)).max()?;
+    let is_clear = own > 2 * most && (most == 0 || own > CLEAR_LEAD * (least + 1));
+    (changed == own || is_clear).then_some(best)
 }
 
 /// Returns the number of bytes in which one copy differs from all the others, while these agree.
@@ -131,6 +133,17 @@ mod tests {
         let [old, synced, new] = [b"1 idle alice", b"2 busy alice", b"2 idle bobby"];
         assert_eq!(merge_sectors(synced, &[old, new], true), synced);
         assert_eq!(merge_sectors(new, &[synced, old], true), new);
+    }
+
+    #[test]
+    fn zeros_do_not_win_by_the_empty_slots_of_the_good_copies() {
+        let slots = |first, second| [&[7][..], &[first; 40], &[second; 40]].concat();
+        assert_eq!(merge_sectors(&slots(1, 0), &[slots(0, 2), vec![0; 81]], true), slots(1, 0));
+    }
+
+    #[test]
+    fn the_only_copy_that_is_contradicted_loses() {
+        assert_eq!(merge_sectors(b"A1B1", &[b"A2B2", b"A2B3"], true), b"A2B2");
     }
 
     #[test]

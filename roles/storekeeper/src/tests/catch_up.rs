@@ -307,21 +307,24 @@ async fn a_returning_member_learns_of_each_file_of_a_purged_list() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_member_first_learns_of_the_removal_that_makes_room() {
-    let (store, object) = return_with_room_from(DataAction::Purge, Vec::new()).await;
+    let (store, object) = return_with_room_from(DataAction::Purge, Vec::new(), None).await;
     assert!(store.is_purged(object.inode));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_member_first_learns_of_the_truncation_that_makes_room() {
-    let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
-    let (store, object) = return_with_room_from(action, vec![mark(1, 8_192)]).await;
-    assert_eq!(store.allocated(object, 0, CHUNK).unwrap(), 8_192);
+    for (later, allocated) in [(None, 8_192), (Some(4 << 20), 12_288)] {
+        let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
+        let (store, object) = return_with_room_from(action, vec![mark(1, 8_192)], later).await;
+        assert_eq!(store.allocated(object, 0, CHUNK).unwrap(), allocated);
+    }
 }
 
 /// A full member misses many new files, and this change of a large one. Returns its store when it is in sync again.
 async fn return_with_room_from(
     action: DataAction,
     truncates: Vec<TruncateMark>,
+    later_write: Option<u64>,
 ) -> (Arc<ministry_storage::ChunkStore>, ObjectId) {
     let mut cluster = Cluster::new(3);
     cluster.environment.threads = crate::Threads::InPlace;
@@ -348,6 +351,12 @@ async fn return_with_room_from(
     }
     let change = DataQuestion { shard: ShardId(0), inode, truncates, action };
     cluster.router(Subject::Node(node(1))).ask(&change, &Bytes::new(), soon()).await.unwrap();
+    if let Some(offset) = later_write {
+        client
+            .write(inode, offset, bytes(3, 4_096), CHUNK, &change.truncates, soon())
+            .await
+            .unwrap();
+    }
     cluster.start(away);
     cluster.until_whole().await;
     (Arc::clone(&cluster.stores[&away]), ObjectId { inode, shard: change.shard })

@@ -147,5 +147,8 @@ async fn content_that_is_ahead_of_the_log_outlasts_a_master_with_an_earlier_mark
     sleep(REST).await;
     bench.start(2).await;
     bench.scrub(None).await;
+    // Nobody knows yet where the mark cuts, so the old bytes of the master stay in a dispute.
+    assert!(bench.are_right()[1] && !bench.reads_wrongly().await);
+    bench.scrub(Some(1)).await;
     assert_eq!(bench.are_right(), [true; 3]);
 }

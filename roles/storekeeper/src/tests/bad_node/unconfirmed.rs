@@ -113,6 +113,7 @@ async fn no_wait_is_so_long_that_both_members_return_on_the_word_of_a_lone_maste
     let mut bench = Bench::new().await;
     bench.strand_master(Wrong::Older).await;
     bench.cluster.suspend_president();
+    bench.cluster.order(0, bench.members[0], &bench.members[..1]);
     for member in [1, 2] {
         bench.cluster.launch(bench.members[member]);
         sleep(10 * REST).await;
@@ -129,6 +130,7 @@ async fn no_wait_is_so_long_that_both_members_return_on_the_word_of_a_lone_maste
 async fn of_two_members_with_slow_syncs_one_gets_enough_time() {
     let mut bench = Bench::new().await;
     bench.strand_master(Wrong::Not).await;
+    bench.cluster.order(0, bench.members[0], &bench.members[..1]);
     let (groups, pg) = (&bench.keeper(0).replication.groups, PgId(0));
     for (member, is_displaced) in [(1, true), (2, false)] {
         let node = bench.members[member];
