@@ -62,8 +62,16 @@ const JOIN_ANEW: &str = "do not put an older copy back, but let this machine joi
                          folder, and run `ministryctl node replace`";
 
 /// Files that an unfinished join or mkfs leaves behind.
-const UNFINISHED: [&str; 5] =
-    [IDENTITY_FOLDER, SETTINGS_FILE, ADDRESSES_FILE, "lock", "lost+found"];
+const UNFINISHED: [&str; 8] = [
+    IDENTITY_FOLDER,
+    SETTINGS_FILE,
+    ADDRESSES_FILE,
+    "ministryd.new",
+    "addresses.new",
+    "ministry.toml.new",
+    "lock",
+    "lost+found",
+];
 
 /// Result of a read-only check of a data folder.
 #[derive(Debug)]
