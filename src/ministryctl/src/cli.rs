@@ -4,11 +4,13 @@ pub mod audit;
 pub mod balance;
 pub mod check;
 pub mod feed;
+pub mod files;
 pub mod grants;
 pub mod help;
 pub mod hold;
 pub mod identity;
 mod inspect;
+pub mod local;
 pub mod migration;
 mod ministry;
 pub mod mirror;
@@ -39,6 +41,7 @@ pub use node::*;
 
 const EXAMPLES: &str = "\
 Examples:
+  ministryctl local up                      a mounted cluster on this machine, to try it
   ministryctl network create --data /var/lib/ministry --listen 10.0.0.1:7400 --nodes 3
   ministryctl invite --node --count 2       print join tokens for two more nodes
   ministryctl status                        health of the cluster, its nodes and ministries
@@ -95,6 +98,9 @@ impl Global {
 /// The subcommands of `ministryctl`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Start or stop a cluster on this machine, to try Ministry.
+    #[command(subcommand)]
+    Local(local::LocalCommand),
     /// Create a new cluster.
     #[command(subcommand)]
     Network(NetworkCommand),
@@ -125,6 +131,14 @@ pub enum Command {
     Ministry(MinistryCommand),
     /// Show the load, and control how the president balances it.
     Balance(BalanceArgs),
+    /// List a directory.
+    Ls(files::ListArgs),
+    /// Write files to standard output.
+    Cat(files::CatArgs),
+    /// Copy files from the cluster to this machine.
+    Get(files::CopyArgs),
+    /// Copy files from this machine into the cluster.
+    Put(files::CopyArgs),
     /// Remove a directory with everything in it, at once.
     Rm(RemoveArgs),
     /// Make a tree equal to another, between clusters and local folders.

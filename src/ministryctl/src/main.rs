@@ -15,6 +15,7 @@ mod cli;
 mod commands;
 mod credentials;
 mod failure;
+mod local;
 mod mount;
 mod render;
 mod renewal;
@@ -83,7 +84,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     logging::init(&LogTarget::Stderr, "off", false)
         .map_err(|error| Failure::new(Kind::Usage, error))?;
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    // These encrypt and hash file data.
+    // These encrypt and hash file data, or must keep their session while their output blocks.
     if matches!(
         cli.command,
         Command::Mirror(..)
@@ -91,6 +92,10 @@ fn run(cli: Cli) -> Result<(), Failure> {
             | Command::Snapshot(..)
             | Command::Stash(..)
             | Command::Edit(..)
+            | Command::Ls(..)
+            | Command::Cat(..)
+            | Command::Get(..)
+            | Command::Put(..)
     ) {
         runtime = tokio::runtime::Builder::new_multi_thread();
         runtime.worker_threads(

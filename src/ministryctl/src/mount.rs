@@ -19,7 +19,7 @@ mod helper;
 mod holder;
 mod options;
 mod outcome;
-mod place;
+pub mod place;
 mod plan;
 mod presence;
 pub mod profile_socket;
@@ -44,7 +44,7 @@ use crate::mount::plan::Plan;
 pub use helper::Helper;
 pub use serve::mounting_user;
 pub use source::Source;
-pub use unmount::run as umount;
+pub use unmount::{run as umount, take_away};
 
 const OPTIONS: &str = "\
 Options for -o (see docs/operations/mount.md):

@@ -41,7 +41,9 @@ impl Hashed {
 pub struct Transfer<'a> {
     pub from: &'a dyn Tree,
     pub to: &'a dyn Tree,
-    /// The path in both trees.
+    /// The path of the original.
+    pub origin: &'a Path,
+    /// The path that the copy is to get.
     pub path: &'a Path,
     /// The attributes of the original.
     pub seen: Stat,
@@ -75,7 +77,8 @@ impl Transfer<'_> {
     async fn build(&self) -> Result<Draft> {
         let Transfer { to, path, ref temporary, .. } = *self;
         let reading =
-            Reading::begin(self.from, &Entry::bare(path.to_owned(), self.seen), self.tally).await?;
+            Reading::begin(self.from, &Entry::bare(self.origin.to_owned(), self.seen), self.tally)
+                .await?;
         let (Entry { stat, target, .. }, changed) =
             (&reading.entry, || Error::Changed(path.to_owned()));
         if stat.mode != self.seen.mode {

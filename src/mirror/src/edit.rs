@@ -79,6 +79,7 @@ impl Checkout {
                 let transfer = Transfer {
                     from: cluster,
                     to: &local,
+                    origin: name,
                     path: name,
                     seen,
                     old: None,
@@ -137,6 +138,7 @@ impl Checkout {
             let draft = Transfer {
                 from: &self.local,
                 to: cluster,
+                origin: path,
                 path,
                 seen,
                 old,

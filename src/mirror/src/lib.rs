@@ -9,7 +9,9 @@
 //! Paths are relative to the top of their tree, which has the empty path. Entries come in the order of
 //! [`std::path::Path`], so a directory is directly followed by its content.
 
+mod acl;
 mod content;
+mod copier;
 mod draft;
 pub mod edit;
 mod entry;
@@ -30,6 +32,7 @@ mod tests;
 pub mod trees;
 mod walk;
 
+pub use copier::Copier;
 pub use entry::{Entry, Id, STATE_FOLDER, Stat};
 pub use error::{Error, Result};
 pub use mirror::{Mirror, Options, Source, create_target, preview};

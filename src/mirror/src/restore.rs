@@ -104,11 +104,6 @@ impl<'a> Restore<'a> {
         self.preview.inspect(|report| report(Difference { path, change, fields })).is_none()
     }
 
-    /// Goes on after the problem of one path.
-    fn noted<T>(&self, result: Result<T>) -> Result<Option<T>> {
-        result.map(Some).or_else(|error| self.tally.note(error).map(|()| None))
-    }
-
     async fn create_directory(&self, path: &Path) -> Result<()> {
         if self.announce(path, "added", &[]) {
             self.target.create(path, New::Directory).await.at(self.target.name(), path)?;
@@ -130,13 +125,14 @@ impl<'a> Restore<'a> {
             }
             let (mut batch, mut bytes) = (Vec::new(), 0);
             while let Some(name) = names.pop() {
-                let Some(child) = self.noted(self.pair(from.join(name), to.join(name)).await)?
+                let Some(child) =
+                    self.tally.noted(self.pair(from.join(name), to.join(name)).await)?
                 else {
                     continue;
                 };
                 let stat = child.wanted.stat;
                 if stat.is_directory() {
-                    self.noted(self.directory(child).await)?;
+                    self.tally.noted(self.directory(child).await)?;
                     continue;
                 }
                 // A further name of a file waits until the first is restored.
@@ -188,7 +184,7 @@ impl<'a> Restore<'a> {
                 at += 1;
             }
             if wanted.get(at) != Some(name) {
-                self.noted(self.remove(directory.join(name)).await)?;
+                self.tally.noted(self.remove(directory.join(name)).await)?;
             }
         }
         Ok(())

@@ -16,6 +16,8 @@ pub struct Summary {
     pub entries: u64,
     /// An estimate of their final number, or 0.
     pub expected: u64,
+    /// The file data that will be read, or 0 if that is unknown.
+    pub expected_bytes: u64,
     /// Names that were created or changed in the target, without directories.
     pub updated: u64,
     /// Names that were removed from the target.
@@ -60,6 +62,11 @@ impl Tally {
     pub(crate) fn reused(&self, bytes: u64) {
         counter!("ministry_mirror_bytes_total", "kind" => "reused").increment(bytes);
         self.0.lock().reused_bytes += bytes;
+    }
+
+    /// Goes on after the problem of one path.
+    pub(crate) fn noted<T>(&self, result: Result<T>) -> Result<Option<T>> {
+        result.map(Some).or_else(|error| self.note(error).map(|()| None))
     }
 
     /// Notes the problem of one path. Returns any other error.

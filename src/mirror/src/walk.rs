@@ -18,6 +18,8 @@ pub struct Walk<'a> {
     levels: Vec<Level>,
     /// Mount points are returned, but not listed.
     pub one_file_system: bool,
+    /// Nothing is passed over: the state of a mirror counts as a part of the tree, and what has vanished is an error.
+    pub is_strict: bool,
 }
 
 struct Level {
@@ -26,10 +28,20 @@ struct Level {
     fetched: VecDeque<(PathBuf, io::Result<Option<Stat>>)>,
 }
 
+pub fn vanished<T>(tree: &dyn Tree, path: &Path) -> Result<T> {
+    Err(io::Error::from_raw_os_error(libc::ENOENT)).at(tree.name(), path)
+}
+
 impl<'a> Walk<'a> {
     /// Begins a walk over `path` and everything below it.
     pub fn new(tree: &'a dyn Tree, path: &Path) -> Walk<'a> {
-        Walk { tree, first: Some(path.to_owned()), levels: Vec::new(), one_file_system: false }
+        Walk {
+            tree,
+            first: Some(path.to_owned()),
+            levels: Vec::new(),
+            one_file_system: false,
+            is_strict: false,
+        }
     }
 
     /// Skips what is left below a directory on the present path.
@@ -45,6 +57,7 @@ impl<'a> Walk<'a> {
                 Err(Error::Changed(_)) if path == top() => {
                     return Err(Error::Gone(self.tree.name().to_owned()));
                 }
+                Err(Error::Changed(_)) if self.is_strict => return vanished(self.tree, &path),
                 Err(Error::Changed(_)) => {}
                 stat => return Ok(Some(Entry::bare(path, stat?))),
             }
@@ -76,7 +89,7 @@ impl<'a> Walk<'a> {
                 self.levels.pop();
                 continue;
             }
-            paths.retain(|path| path != Path::new(STATE_FOLDER));
+            paths.retain(|path| self.is_strict || path != Path::new(STATE_FOLDER));
             let stats = self.tree.stat_all(&paths).await.at(self.tree.name(), &level.directory)?;
             level.fetched.extend(paths.into_iter().zip(stats));
         }

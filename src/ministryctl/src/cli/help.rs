@@ -5,12 +5,13 @@ use clap::{Command, CommandFactory};
 use super::Cli;
 
 /// The tasks with their commands, in the order in which a new operator meets them.
-const GROUPS: [(&str, &[&str]); 8] = [
-    ("set up a cluster", &["network", "invite", "client", "operator", "monitoring"]),
+const GROUPS: [(&str, &[&str]); 9] = [
+    ("set up a cluster", &["local", "network", "invite", "client", "operator", "monitoring"]),
     (
         "use the file system",
         &["mount", "umount", "sync", "du", "rm", "watch", "hold", "stash", "edit"],
     ),
+    ("use files without a mount", &["ls", "cat", "get", "put"]),
     (
         "manage directories and backups",
         &["volume", "quota", "trash", "snapshot", "mirror", "manifest"],

@@ -5,11 +5,12 @@ mod audit;
 mod balance;
 mod check;
 mod clerks;
-mod connection;
+pub mod connection;
 mod du;
 mod edit;
 mod events;
 mod feed;
+mod files;
 mod generate;
 mod grants;
 mod hold;
@@ -69,6 +70,7 @@ use crate::failure::{Failure, Kind};
 pub async fn run(cli: Cli) -> Result<(), Failure> {
     let global = cli.global;
     match cli.command {
+        Command::Local(command) => Box::pin(crate::local::run(&global, &command)).await,
         Command::Network(NetworkCommand::Create(args)) => network::create(&global, &args),
         Command::Invite(args) => invite::run(&global, &args).await,
         Command::Client(ClientCommand::Join(args)) => join::client(&global, &args).await,
@@ -104,6 +106,10 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         },
         Command::Balance(args) => balance::run(&global, &args).await,
         Command::Hold(args) => hold::run(&global, &args).await,
+        Command::Ls(args) => files::list(&global, &args).await,
+        Command::Cat(args) => files::cat(&global, &args).await,
+        Command::Get(args) => files::copy(&global, &args, files::Direction::Get).await,
+        Command::Put(args) => files::copy(&global, &args, files::Direction::Put).await,
         Command::Rm(args) => remove::run(&global, &args).await,
         Command::Snapshot(command) => snapshot::run(&global, &command).await,
         Command::Volume(command) => volume::run(&global, &command).await,
@@ -147,7 +153,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 }
 
 /// Prints the answer: as JSON with `--json`, else as formatted by `page`.
-fn print<T: serde::Serialize>(
+pub fn print<T: serde::Serialize>(
     global: &Global,
     content: &T,
     page: impl FnOnce(&T) -> String,
@@ -161,11 +167,16 @@ fn print<T: serde::Serialize>(
 }
 
 fn print_text(text: &str) -> Result<(), Failure> {
+    print_bytes(text.as_bytes()).map(drop)
+}
+
+/// Returns whether somebody still reads the output.
+pub fn print_bytes(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(bytes).and_then(|()| out.flush()) {
         // The reader has closed the pipe, as `head` does.
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
-        result => result.map_err(|error| {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
+        result => result.map(|()| true).map_err(|error| {
             Failure::new(Kind::Failed, anyhow::anyhow!("cannot write the answer: {error}"))
         }),
     }

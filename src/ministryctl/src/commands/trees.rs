@@ -42,6 +42,7 @@ struct Location {
 }
 
 /// A path in a cluster. It need not exist.
+#[derive(Clone)]
 pub struct Remote {
     pub client: Client,
     pub caller: Caller,
@@ -244,7 +245,10 @@ pub async fn attend<T>(
             progress = None;
         } else if entries + read > 0 {
             let progress = progress.get_or_insert_with(|| Progress::begin(""));
-            let done = if entries < expected { entries } else { 0 };
+            let (done, expected) = match tally.with(|of| of.expected_bytes) {
+                0 => (if entries < expected { entries } else { 0 }, expected),
+                bytes => (read, bytes),
+            };
             progress.set(
                 done,
                 expected,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::path::{Path, PathBuf};
 
+use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 
 use super::case::Claims;
@@ -101,17 +102,20 @@ impl<'p, 'a> Pass<'p, 'a> {
         }
     }
 
-    pub async fn run(mut self, scope: Scope) -> Result<()> {
-        if let Some(live) = self.source.live() {
-            self.scan(live, scope).await?;
-        } else if let Some(manifest) = &self.source.manifest {
-            let mut reader = manifest.read()?;
-            while let Some(entry) = reader.next_entry()? {
-                self.visit(entry, true).await?;
+    /// Boxed, so that it is compiled with this crate, and not with each program.
+    pub fn run(mut self, scope: Scope) -> BoxFuture<'p, Result<()>> {
+        Box::pin(async move {
+            if let Some(live) = self.source.live() {
+                self.scan(live, scope).await?;
+            } else if let Some(manifest) = &self.source.manifest {
+                let mut reader = manifest.read()?;
+                while let Some(entry) = reader.next_entry()? {
+                    self.visit(entry, true).await?;
+                }
             }
-        }
-        self.leave_until(None).await?;
-        self.flush().await
+            self.leave_until(None).await?;
+            self.flush().await
+        })
     }
 
     async fn scan(&mut self, live: &dyn Tree, scope: Scope) -> Result<()> {

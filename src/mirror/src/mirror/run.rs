@@ -217,7 +217,7 @@ impl<'a> Run<'a> {
             pass.may_replace = may_replace;
             (pass.checksum, pass.is_last) = (checksum, attempt == ATTEMPTS);
             pass.is_lenient = self.mirror.options.ignores_refused_attributes;
-            pass.run(scope).boxed().await?;
+            pass.run(scope).await?;
         }
         left.changed.merge(earlier);
         Ok(())

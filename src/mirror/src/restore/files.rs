@@ -44,7 +44,7 @@ impl Restore<'_> {
             } else if result.is_ok() && pair.wanted.stat.links > 1 {
                 self.links.lock().entry(pair.wanted.stat.id).or_insert_with(|| pair.to.clone());
             }
-            fatal = fatal.and(self.noted(result).map(drop));
+            fatal = fatal.and(self.tally.noted(result).map(drop));
         }
         fatal
     }

@@ -453,6 +453,11 @@ impl Tree for ClusterTree {
         call(self.top.reveal(file, path, replaces))
     }
 
+    fn access<'a>(&'a self, path: &'a Path, rights: u32) -> Call<'a, ()> {
+        let Top { client, caller, .. } = &self.top;
+        call(async move { client.access(caller, self.top.inode(path).await?, rights).await })
+    }
+
     fn is_in_use<'a>(&'a self, path: &'a Path) -> Call<'a, bool> {
         call(self.top.is_in_use(self.real.join(path)))
     }

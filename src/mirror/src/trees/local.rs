@@ -335,6 +335,11 @@ impl Tree for LocalTree {
         self.call(path, |top, path| Ok(birth(&top.find(path)?.metadata()?)))
     }
 
+    fn access<'a>(&'a self, path: &'a Path, rights: u32) -> Call<'a, ()> {
+        let rights = sys::Access::from_bits_retain(rights as _);
+        self.call(path, move |top, path| Ok(sys::access(by_number(&top.find(path)?), rights)?))
+    }
+
     fn describe<'a>(&'a self, path: &'a Path) -> Call<'a, Entry> {
         self.call(path, Top::describe)
     }

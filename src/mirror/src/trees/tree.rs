@@ -155,6 +155,11 @@ pub trait Tree: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Fails unless the caller has these rights, as `access` does.
+    fn access<'a>(&'a self, _: &'a Path, _rights: u32) -> Call<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Returns whether a program is known to have a lock on a file, or to be writing to it.
     fn is_in_use<'a>(&'a self, _: &'a Path) -> Call<'a, bool> {
         Box::pin(async { Ok(false) })

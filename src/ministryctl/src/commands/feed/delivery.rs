@@ -10,9 +10,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use ministry_client::WatchEvent;
-use ministry_report::schema::{WatchEventOut, json_line};
+use ministry_report::schema::{WatchEventOut, file_type, json_line};
 use ministry_report::text;
-use ministry_types::FileKind;
 use ministry_types::text::{PathText, printable};
 
 /// Where events go.
@@ -68,12 +67,7 @@ pub fn describe(event: &WatchEvent, path: &Path) -> WatchEventOut {
         id: event.id,
         kind: event.kind.word(),
         path: path.text(),
-        file_type: match event.file_kind {
-            FileKind::Regular => "file",
-            FileKind::Directory => "directory",
-            FileKind::Symlink => "symlink",
-            _ => "other",
-        },
+        file_type: file_type(event.file_kind),
         inode: event.inode.0,
         parent: event.parent.0,
         time: text::time(event.time),

@@ -120,6 +120,7 @@ impl Run<'_> {
         let transfer = Transfer {
             from,
             to,
+            origin: path,
             path,
             seen,
             old: old.as_ref(),

@@ -6,30 +6,8 @@
 use ministry_client::{Attributes, FileKind, FsError, InodeId, SetAttributes, XattrMode};
 
 use super::{Top, stat_of};
+use crate::acl::{ACCESS, Acl, DEFAULT, GROUP, MASK, OTHER};
 use crate::entry::Stat;
-
-const ACCESS: &[u8] = b"system.posix_acl_access";
-const DEFAULT: &[u8] = b"system.posix_acl_default";
-/// The tags of entries.
-const GROUP: u8 = 0x04;
-const MASK: u8 = 0x10;
-const OTHER: u8 = 0x20;
-
-/// The value of the attribute: a version, and entries of a tag, the rights and an id.
-struct Acl(Vec<u8>);
-
-impl Acl {
-    fn position(&self, tag: u8) -> Option<usize> {
-        (4..self.0.len().saturating_sub(7))
-            .step_by(8)
-            .find(|at| self.0[*at] == tag)
-            .map(|at| at + 2)
-    }
-
-    fn rights(&self, tag: u8) -> Option<u32> {
-        self.position(tag).map(|at| self.0[at].into())
-    }
-}
 
 fn group_of(mode: u32) -> u32 {
     mode >> 3 & 0o7

@@ -1,0 +1,75 @@
+//! `local down`.
+
+use std::path::Path;
+
+use anyhow::anyhow;
+use futures::future::join_all;
+use ministry_fuse::mount_table;
+use ministry_report::schema::StoppedOut;
+use ministry_types::text::{PathText, printable};
+
+use super::Steps;
+use super::daemon::{Daemon, STOP_TIMEOUT};
+use super::mount_point::{self, Mounted};
+use super::settings::Settings;
+use super::state::{PARTS, State, resolve};
+use crate::cli::Global;
+use crate::cli::local::DownArgs;
+use crate::commands::print;
+use crate::failure::Failure;
+use crate::mount::take_away;
+
+/// `local down`.
+pub async fn run(global: &Global, args: &DownArgs, steps: Steps) -> Result<(), Failure> {
+    let state = &State::new(&args.state)?;
+    let settings = Settings::load(state)?;
+    if settings.is_none() && !state.has("nodes/1/identity") {
+        let none = format!("there is no cluster in {}\n", printable(&state.folder.text()));
+        return print(global, &StoppedOut { stopped_nodes: 0, wiped: false }, |_| none);
+    }
+    let (_lock, mut unsent) = (state.lock()?, None);
+    if let Some(mount) = settings.map(|of| resolve(&of.mount).unwrap_or(of.mount)) {
+        match mount_point::look(state, &mount)? {
+            Mounted::Yes => unsent = unmount(global, &mount, steps).await?,
+            Mounted::Dead => mount_point::detach(&mount, steps)?,
+            Mounted::No => {}
+        }
+    }
+    if state.prometheus().is_running() {
+        state.prometheus().stop().await?;
+        steps.done("stopped Prometheus");
+    }
+    let nodes = state.running_nodes();
+    for (node, was_killed) in nodes.iter().zip(join_all(nodes.iter().map(Daemon::stop)).await) {
+        if was_killed? {
+            steps.done(&format!("killed the node in {} after {STOP_TIMEOUT:?}", node.data.text()));
+        }
+    }
+    steps.done(&format!("stopped {} nodes", nodes.len()));
+    state.ensure_unused()?;
+    if args.wipe {
+        state.remove(&PARTS)?;
+        state.remove(&["settings", "lock"])?;
+        let _unless_it_has_other_files = std::fs::remove_dir(&state.folder);
+        steps.done("removed the cluster with all its data");
+    } else if let Some(failure) = unsent {
+        return Err(failure.error.into());
+    }
+    print(global, &StoppedOut { stopped_nodes: nodes.len() as u64, wiped: args.wipe }, |_| {
+        String::new()
+    })
+}
+
+/// Unmounts while the nodes still run, so that the last writes arrive. Returns the failure if some did not.
+async fn unmount(global: &Global, path: &Path, steps: Steps) -> Result<Option<Failure>, Failure> {
+    let (place, timeout) = (path.to_owned(), global.timeout());
+    match tokio::task::spawn_blocking(move || take_away(&place, false, false, timeout)).await? {
+        Err(failure) if mount_table::find(path)?.is_some() => {
+            Err(anyhow!("{:#}; then run this again", failure.error).into())
+        }
+        ended => {
+            steps.done(&format!("unmounted {}", path.text()));
+            Ok(ended.err())
+        }
+    }
+}
