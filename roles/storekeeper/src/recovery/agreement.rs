@@ -29,7 +29,7 @@ pub async fn prove(
     let proof = Proof::of_members(object, slaves.iter().copied().chain([view.me]));
     let proof = proof.ok_or_else(|| waiting("no second member is in sync"))?;
     for node in recovery.expected(pg) {
-        let unconfirmed = records::unconfirmed(copies, node, &bytes).await;
+        let unconfirmed = records::unconfirmed(copies, node, false, &bytes).await;
         if !unconfirmed.map_err(|failure| waiting(&failure.to_string()))?.is_empty() {
             return Err(waiting(&format!("only node {} can confirm the blocks", node.short())));
         }

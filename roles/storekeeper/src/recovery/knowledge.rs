@@ -73,13 +73,16 @@ pub(super) struct Returner<'a> {
 impl Returner<'_> {
     /// Returns what may differ. If nothing is known, first waits for a witness that may return soon.
     pub(super) async fn knowledge(self) -> Result<Knowledge, DataError> {
-        let knowledge = self.inquire().await?;
-        if !matches!(knowledge, Knowledge::SameStore | Knowledge::Nothing) || !self.misses_witness()
-        {
-            return Ok(knowledge);
+        let is_blind = |of: &Knowledge| matches!(of, Knowledge::SameStore | Knowledge::Nothing);
+        let mut knowledge = self.inquire().await?;
+        if is_blind(&knowledge) && self.misses_witness() {
+            self.await_absent_witness().await;
+            knowledge = self.inquire().await?;
         }
-        self.await_absent_witness().await;
-        self.inquire().await
+        if is_blind(&knowledge) && self.is_unwitnessed() {
+            self.recovery.tenures.vouch_blindly(self.pg);
+        }
+        Ok(knowledge)
     }
 
     async fn inquire(self) -> Result<Knowledge, DataError> {
@@ -107,6 +110,10 @@ impl Returner<'_> {
             parts.add_regions(local.history().1, objects);
         }
         if is_witness || mutant!("replaced-disk-is-not-noticed") {
+            // This node's list of dirty regions may have gone back in time with its data.
+            if may_differ && recovery.tenures.has_vouched_blindly(pg) {
+                parts.add_spans([ALL_INODES]);
+            }
             return Ok(Knowledge::Differences(parts));
         }
         let jury = recovery.jury(pg, since);

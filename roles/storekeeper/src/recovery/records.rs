@@ -134,17 +134,19 @@ pub(super) async fn without_doubts(
 }
 
 /// Returns those of these bytes that have not changed since a member left, and that a slave may have on one disk's word.
-/// The member has fewer than two witnesses.
+/// The member has fewer than two witnesses. If it returns, its own record counts too: the disk of its witness may have gone
+/// back to before a change that only these two have got.
 pub(super) async fn unconfirmed(
     copies: Copies<'_>,
     node: NodeId,
+    returns: bool,
     bytes: &Range<u64>,
 ) -> Result<Ranges, Failure> {
     let unchanged = unchanged_since(copies, node, bytes).await?;
     if unchanged.is_empty() {
         return Ok(unchanged);
     }
-    let clean = without(&unchanged, &dirty(copies, None, bytes).await?);
+    let clean = without(&unchanged, &dirty(copies, returns.then_some(node), bytes).await?);
     Ok(without(&unchanged, &clean))
 }
 

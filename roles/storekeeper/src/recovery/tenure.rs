@@ -17,6 +17,8 @@ struct Tenure {
     /// The first epoch in which this process was seen in sync.
     first: Epoch,
     alone_since: Option<Instant>,
+    /// A member has begun to return while this process was alone and did not know what it had missed.
+    has_vouched_blindly: bool,
 }
 
 impl Tenures {
@@ -28,7 +30,12 @@ impl Tenures {
                 all.remove(&pg);
                 continue;
             }
-            let tenure = all.entry(pg).or_insert(Tenure { first: group.epoch, alone_since: None });
+            let tenure = all.entry(pg).or_insert(Tenure {
+                first: group.epoch,
+                alone_since: None,
+                has_vouched_blindly: false,
+            });
+            tenure.has_vouched_blindly &= !group.is_whole();
             tenure.alone_since =
                 (group.in_sync.len() == 1).then(|| tenure.alone_since.unwrap_or_else(Instant::now));
         }
@@ -37,6 +44,16 @@ impl Tenures {
     /// Returns whether this process was in sync before an epoch.
     pub(super) fn began_before(&self, pg: PgId, epoch: Epoch) -> bool {
         self.0.lock().get(&pg).is_some_and(|tenure| tenure.first < epoch)
+    }
+
+    /// Records that a member returns on the word of this process alone, which has no record of what it has missed.
+    pub(super) fn vouch_blindly(&self, pg: PgId) {
+        self.0.lock().entry(pg).and_modify(|tenure| tenure.has_vouched_blindly = true);
+    }
+
+    /// Returns whether that has happened since the group was last whole.
+    pub(super) fn has_vouched_blindly(&self, pg: PgId) -> bool {
+        self.0.lock().get(&pg).is_some_and(|tenure| tenure.has_vouched_blindly)
     }
 
     /// Returns for how long no other member has been in sync.

@@ -313,7 +313,7 @@ async fn a_full_member_first_learns_of_the_removal_that_makes_room() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_member_first_learns_of_the_truncation_that_makes_room() {
-    for (later, allocated) in [(None, 8_192), (Some(4 << 20), 12_288)] {
+    for (later, allocated) in [(None, 8_192), (Some(CHUNK - 4_096), 12_288)] {
         let action = DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK };
         let (store, object) = return_with_room_from(action, vec![mark(1, 8_192)], later).await;
         assert_eq!(store.allocated(object, 0, CHUNK).unwrap(), allocated);

@@ -137,6 +137,7 @@ pub const USUAL: &str = "lost.stop-xyb.current.back-bxy.late,\
     old-objects.crash-xby.current.back-bxy.early,\
     damaged.running,\
     old-store.stop-bxy.current.back-bxy.early,\
+    old-store.stop-xby.missed.back-xby.late,\
     old-folder.crash-all.current.back-bxy.early,\
     old-shadows.crash-xy.current.back-xy.early,\
     foreign.stop-b.current.back-b.early,\

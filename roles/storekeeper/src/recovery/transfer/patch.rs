@@ -77,7 +77,7 @@ impl Transfer<'_> {
         {
             return Ok(all);
         }
-        let unconfirmed = records::unconfirmed(self.copies, node, self.bytes).await?;
+        let unconfirmed = records::unconfirmed(self.copies, node, true, self.bytes).await?;
         Ok(without(&all, &records::without_doubts(self.copies, node, unconfirmed).await?))
     }
 
