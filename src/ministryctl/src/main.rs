@@ -15,7 +15,6 @@ mod cli;
 mod commands;
 mod credentials;
 mod failure;
-mod local;
 mod mount;
 mod render;
 mod renewal;

@@ -289,7 +289,7 @@ pub fn explain(path: &[u8], error: FsError) -> Failure {
 
 fn outside(given: &Path) -> Failure {
     let text = format!(
-        "{} is not inside a Ministry mount: give a path inside one, or {ADVICE}",
+        "{} is not inside a Ministry mount: give a path inside one, or use --fs-path if the command has it, or {ADVICE}",
         given.text()
     );
     Failure::text(Kind::Failed, text)

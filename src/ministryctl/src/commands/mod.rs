@@ -5,7 +5,7 @@ mod audit;
 mod balance;
 mod check;
 mod clerks;
-pub mod connection;
+mod connection;
 mod du;
 mod edit;
 mod events;
@@ -19,6 +19,7 @@ mod invite;
 mod join;
 mod key;
 mod leases;
+mod local;
 mod manifest;
 mod migration;
 mod ministry;
@@ -70,7 +71,7 @@ use crate::failure::{Failure, Kind};
 pub async fn run(cli: Cli) -> Result<(), Failure> {
     let global = cli.global;
     match cli.command {
-        Command::Local(command) => Box::pin(crate::local::run(&global, &command)).await,
+        Command::Local(command) => Box::pin(local::run(&global, &command)).await,
         Command::Network(NetworkCommand::Create(args)) => network::create(&global, &args),
         Command::Invite(args) => invite::run(&global, &args).await,
         Command::Client(ClientCommand::Join(args)) => join::client(&global, &args).await,
@@ -153,7 +154,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
 }
 
 /// Prints the answer: as JSON with `--json`, else as formatted by `page`.
-pub fn print<T: serde::Serialize>(
+fn print<T: serde::Serialize>(
     global: &Global,
     content: &T,
     page: impl FnOnce(&T) -> String,
@@ -171,7 +172,7 @@ fn print_text(text: &str) -> Result<(), Failure> {
 }
 
 /// Returns whether somebody still reads the output.
-pub fn print_bytes(bytes: &[u8]) -> Result<bool, Failure> {
+fn print_bytes(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
         // The reader has closed the pipe, as `head` does.

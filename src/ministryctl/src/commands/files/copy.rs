@@ -144,7 +144,7 @@ pub async fn copy(global: &Global, args: &CopyArgs, direction: Direction) -> Res
     let MirrorOut { updated: files, sent_bytes, failed, problems, .. } = summarize(&tally.take());
     result?;
     print(global, &CopiedOut { files, bytes: sent_bytes, failed, problems }, |out| {
-        format!("copied {}, {}\n", counted(out.files, "file", "files"), bytes(out.bytes))
+        format!("copied {}; wrote {}\n", counted(out.files, "file", "files"), bytes(out.bytes))
     })?;
     require_all(failed, "")
 }

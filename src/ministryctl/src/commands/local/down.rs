@@ -51,7 +51,7 @@ pub async fn run(global: &Global, args: &DownArgs, steps: Steps) -> Result<(), F
         state.remove(&PARTS)?;
         state.remove(&["settings", "lock"])?;
         let _unless_it_has_other_files = std::fs::remove_dir(&state.folder);
-        steps.done("removed the cluster with all its data");
+        steps.done(&format!("removed the cluster in {} with all its data", state.folder.text()));
     } else if let Some(failure) = unsent {
         return Err(failure.error.into());
     }

@@ -1,6 +1,7 @@
 //! What `up` refuses before it changes anything.
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::MetadataExt;
 
 use anyhow::{bail, ensure};
 use ministry_types::text::PathText;
@@ -17,7 +18,10 @@ pub fn changes(state: &State, kept: &Settings, chosen: &Settings) -> anyhow::Res
     let remove = format!("or remove it first with 'ministryctl {down} --wipe'");
     let stop = format!("run 'ministryctl {down}' first");
     let is_running = !state.running_nodes().is_empty();
-    if chosen.nodes != kept.nodes {
+    let owner = state.path("settings").metadata()?.uid();
+    if owner != rustix::process::geteuid().as_raw() {
+        bail!("{cluster} belongs to user {owner}: start it as that user");
+    } else if chosen.nodes != kept.nodes {
         bail!("{cluster} has {} nodes: leave --nodes out, {remove}", kept.nodes);
     } else if chosen.port != kept.port {
         bail!("{cluster} listens from port {} on: leave --port out, {remove}", kept.port);

@@ -10,9 +10,9 @@ use super::find_program;
 use super::nodes::{Nodes, output};
 use super::settings::loopback;
 
-const SETTINGS: &str = include_str!("../../../../deploy/prometheus/prometheus.yml");
-const ALERTS: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
-const RECORDS: &str = include_str!("../../../../deploy/prometheus/records.yml");
+const SETTINGS: &str = include_str!("../../../../../deploy/prometheus/prometheus.yml");
+const ALERTS: &str = include_str!("../../../../../deploy/prometheus/alerts.yml");
+const RECORDS: &str = include_str!("../../../../../deploy/prometheus/records.yml");
 
 pub fn find() -> anyhow::Result<PathBuf> {
     find_program("prometheus").context("the dashboards need the program prometheus: install it")
