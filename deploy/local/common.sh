@@ -32,35 +32,6 @@ absolute() {
     realpath -m -- "$1"
 }
 
-node_folder() {
-    printf '%s/nodes/%s' "$STATE" "$1"
-}
-
-# Prints the process id of node $1 if it is running.
-node_pid() {
-    running_pid "$STATE/run/node-$1.pid" "$(node_folder "$1")"
-}
-
-prometheus_pid() {
-    running_pid "$STATE/run/prometheus.pid" "$STATE/prometheus/data"
-}
-
-# Prints the process id in file $1 if that process has the argument $2. The id may have been reused.
-running_pid() {
-    local pid file="$1" argument
-    [[ -r "$file" ]] || return 1
-    read -r pid <"$file" || return 1
-    [[ "$pid" =~ ^[0-9]+$ && -r "/proc/$pid/cmdline" ]] || return 1
-    while IFS= read -r -d '' argument; do
-        if [[ "$argument" == "$2" ]]; then
-            # A zombie has no command line, so this process is running.
-            printf '%s' "$pid"
-            return 0
-        fi
-    done <"/proc/$pid/cmdline"
-    return 1
-}
-
 # Prints the type of the file system mounted at $1, for example fuse.ministry, or nothing. Reads the
 # kernel's table, because access to the path could hang if the mount does not answer.
 mounted_kind() {
@@ -85,22 +56,34 @@ absolute_of_mount() {
     printf '%s/%s' "$(realpath -m -- "$parent" | sed 's,^/$,,')" "$name"
 }
 
-unmount_lazily() {
-    if [[ "$EUID" -eq 0 ]]; then
-        umount -l -- "$1" 2>/dev/null
-    else
-        fusermount3 -uz -- "$1" 2>/dev/null
-    fi
-}
-
-# Allows only one up or down at a time per state folder. Background processes are started with 9>&-,
-# so that the lock ends with this process.
-lock_state() {
-    exec 9>"$STATE/lock"
-    flock -n 9 || refuse "another deploy/local/up or down is at work in $STATE: wait for it"
-}
-
 # Prints the flag for the state folder, unless it is the default.
 state_flag() {
     [[ "$STATE" == "$STATE_DEFAULT" ]] || printf ' --state %q' "$STATE"
+}
+
+# Prints a value that the last start has kept in the state folder.
+setting() {
+    sed -n "s/^$1=//p" "$STATE/settings" 2>/dev/null || true
+}
+
+# Succeeds if the ministryctl in this folder can start and stop a local cluster. That of release 0.2.0 cannot.
+manages_clusters() {
+    [[ -n "$1" ]] && "$1/ministryctl" local --help >/dev/null 2>&1
+}
+
+# Succeeds if the cluster is that of the user who has typed `sudo` before this script. One that root has, or that is to be in a
+# chosen place, stays root's.
+is_for_sudo_user() {
+    [[ -n "$MINISTRY_USER" && "${SUDO_COMMAND:-}" == *"${0##*/}"* && "$STATE" == "$STATE_DEFAULT" ]] \
+        && [[ -z "${MOUNT:-}" && ! -O "$STATE/settings" ]]
+}
+
+# Builds ministryd and ministryctl, and names their folder in BUILT.
+build_programs() {
+    ministry_check_build || exit 1
+    say "building; the first time, that takes minutes"
+    BUILT="$MINISTRY_PROGRAMS/local"
+    ministry_prepare_rocksdb
+    ministry_build_programs "$BUILT" --config deploy/local/profile.toml || refuse "the build failed: see above"
+    say "built"
 }
