@@ -3,7 +3,7 @@
 
 # Scripts that are older than their linter. Add none.
 EXEMPT=(
-    deploy/container/node deploy/deb/build deploy/local/build-env.sh deploy/local/common.sh
+    deploy/container/node deploy/deb/build deploy/local/common.sh
     deploy/local/down deploy/local/tools.sh deploy/local/up tests/bench/metrics-cost
     docs/examples/region.py
 )
@@ -15,13 +15,17 @@ scripts() { # extension, pattern of the interpreter
         | sort | comm -23 - <(printf '%s\n' "${EXEMPT[@]}" | sort)
 }
 
-lint_format() { cargo fmt --all --check; }
+lint_format() { ministry_as_user cargo fmt --all --check; }
 
-# In the release profile, so that build scripts and macros are not compiled again.
-lint_clippy() { cargo clippy --release --locked --workspace --all-targets -- -D warnings; }
+# In the profile of the tests, so that build scripts and macros are not compiled again. `--all-targets` leaves out the suites that
+# `cargo test` does not run.
+lint_clippy() {
+    local clippy=(ministry_in_copy ministry_cargo clippy --release --locked --workspace --config deploy/local/profile.toml)
+    "${clippy[@]}" --all-targets -- -D warnings && "${clippy[@]}" --test '*' -- -D warnings
+}
 
 # Without advisories, because their database is on the network.
-lint_dependencies() { cargo-deny --locked check bans licenses sources; }
+lint_dependencies() { ministry_as_user cargo-deny --locked check bans licenses sources; }
 
 lint_alerts() { promtool test rules deploy/prometheus/alerts_test.yml; }
 

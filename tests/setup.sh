@@ -6,34 +6,20 @@
 source "$MINISTRY_ROOT/deploy/local/build-env.sh"
 # shellcheck source=deploy/local/tools.sh
 source "$MINISTRY_ROOT/deploy/local/tools.sh"
-PATH="$TOOLS/bin:$PATH"
+PATH="$TOOLS/bin:$PATH:/usr/sbin:/sbin"
 
-install_packages() {
-    local package missing
-    read -r -a missing <<<"$(ministry_packages_missing)"
-    for package in git sqlite3 rsync make gcc tar attr acl strace fuse3 postgresql fio stress-ng faketime \
-        iproute2 e2fsprogs xfsprogs btrfs-progs chromium python3 python3-venv shellcheck xz-utils procps; do
-        if [[ "$(dpkg-query -W -f '${db:Status-Abbrev}' "$package" 2>/dev/null)" != "ii "* ]] \
-            && ! command -v "$package" >/dev/null 2>&1; then
-            missing+=("$package")
-        fi
-    done
-    if ((${#missing[@]})); then
-        echo "installing: ${missing[*]}"
-        apt-get update -qq
-        # RUNLEVEL: prevents the start of installed servers.
-        RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/dev/null
-    fi
+install_first_tools() {
+    ministry_require git sqlite3 attr:getfattr acl:setfacl fuse3:fusermount3 python3 procps:pgrep xz-utils:xz strace rsync faketime
+    # Only tests that need root use these.
+    ((EUID != 0)) || ministry_require 'postgresql:/usr/bin/initdb' iproute2:ip e2fsprogs:mkfs.ext4
 }
 
 # Only unpacks the server, because its package would start a service that listens on the network.
 install_samba() {
     if [[ ! -x "$TOOLS/samba/usr/sbin/smbd" ]] || ! command -v smbtorture >/dev/null; then
-        apt-get update -qq
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-remove --no-install-recommends \
-            samba-common-bin samba-vfs-modules smbclient samba-testsuite libcups2 >/dev/null
-        mkdir -p "$TOOLS/samba"
-        (cd "$TOOLS/samba" && apt-get download -qq samba && dpkg-deb -x samba_*.deb . && rm samba_*.deb)
+        ministry_require samba-common-bin samba-vfs-modules smbclient samba-testsuite libcups2
+        ministry_as_user mkdir -p "$TOOLS/samba"
+        (cd "$TOOLS/samba" && apt-get download -qq samba && ministry_as_user dpkg-deb -x samba_*.deb . && rm samba_*.deb)
     fi
     export MINISTRY_SAMBA="$TOOLS/samba"
 }
@@ -42,28 +28,37 @@ install_samba() {
 install_crate() { # name, version, optimization level
     if [[ ! -x "$TOOLS/bin/$1" ]]; then
         echo "installing $1 $2 into $TOOLS"
-        env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL="$3" CARGO_PROFILE_RELEASE_LTO=off \
+        ministry_as_user env -u CARGO_TARGET_DIR CARGO_PROFILE_RELEASE_OPT_LEVEL="$3" CARGO_PROFILE_RELEASE_LTO=off \
             CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_DEBUG=false \
             cargo install --quiet --locked --version "$2" --root "$TOOLS" "$1"
     fi
 }
 
-install_test_tools() {
+install_nextest() {
     # This fails if nextest is missing, or older than .config/nextest.toml allows.
-    cargo nextest show-config version >/dev/null 2>&1 || install_crate cargo-nextest 0.9.143 0
+    ministry_as_user cargo-nextest nextest show-config version >/dev/null 2>&1 || install_crate cargo-nextest 0.9.143 0
+}
+
+install_prometheus() {
+    command -v promtool >/dev/null || unpack_prometheus || { apt-get update -qq && unpack_prometheus; } \
+        || ministry_complain "install prometheus and promtool first"
+}
+
+install_further_tools() {
+    install_first_tools
+    ministry_require make fio stress-ng xfsprogs:mkfs.xfs btrfs-progs:mkfs.btrfs chromium
     install_crate fsx 0.3.2 2
-    if ! unpack_prometheus; then
-        apt-get update -qq
-        unpack_prometheus
-    fi
+    install_prometheus
 }
 
 install_lint_tools() {
+    ministry_require shellcheck 'python3-venv:/usr/lib64/python3*/ensurepip'
+    install_prometheus
     install_crate cargo-deny 0.22.2 0
     if [[ ! -x "$TOOLS/bin/ruff" || ! -x "$TOOLS/bin/mypy" ]]; then
         echo "installing ruff and mypy into $TOOLS"
-        python3 -m venv --clear "$TOOLS/python"
-        "$TOOLS/python/bin/pip" install --quiet --disable-pip-version-check ruff==0.14.0 mypy==1.18.2
-        ln -sf -t "$TOOLS/bin" "$TOOLS/python/bin/ruff" "$TOOLS/python/bin/mypy"
+        ministry_as_user python3 -m venv --clear "$TOOLS/python"
+        ministry_as_user "$TOOLS/python/bin/pip" install --quiet --disable-pip-version-check ruff==0.14.0 mypy==1.18.2
+        ministry_as_user ln -sf -t "$TOOLS/bin" "$TOOLS/python/bin/ruff" "$TOOLS/python/bin/mypy"
     fi
 }

@@ -6,6 +6,7 @@ mod limits;
 mod links;
 mod monitoring;
 mod mutants;
+mod scripts;
 mod shell;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use std::process::Command;
 use ministry_tests::pages::assert_current;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests lie below the root").to_owned()
+    ministry_tests::root().to_owned()
 }
 
 /// Returns the dependencies of each crate, without those of its tests.

@@ -12,7 +12,7 @@ use crate::fuse::assert_runs;
 
 /// MooseFS and GlusterFS refuse 127.0.0.0/8.
 const ADDRESS: &str = "192.0.2.1";
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bench/peers");
+const SCRIPTS: &str = "tests/bench/peers";
 
 /// Moves this thread and its children into a network namespace that has only the loopback interface.
 pub fn isolate() -> Result<()> {
@@ -31,7 +31,10 @@ impl Servers {
     pub fn start(spawner: &Spawner, peer: &str, folder: &Path) -> Servers {
         let mut command = Command::new("unshare");
         command.args(["--pid", "--mount-proc", "--kill-child"]);
-        command.arg(Path::new(SCRIPTS).join(peer)).args(["serve", ADDRESS]).arg(folder);
+        command
+            .arg(ministry_tests::root().join(SCRIPTS).join(peer))
+            .args(["serve", ADDRESS])
+            .arg(folder);
         let mut servers = Servers(spawner.start(command, &folder.join("servers.log")));
         wait::until_true(Duration::from_secs(90), "the servers are ready", || {
             assert_runs(&mut servers.0);
@@ -53,7 +56,7 @@ impl Drop for Servers {
 
 /// Returns the command of a client, without the mount point.
 pub fn client(peer: &str, folder: &Path) -> Command {
-    let mut command = Command::new(Path::new(SCRIPTS).join(peer));
+    let mut command = Command::new(ministry_tests::root().join(SCRIPTS).join(peer));
     command.args(["mount", ADDRESS]).arg(folder);
     command
 }

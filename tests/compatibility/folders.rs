@@ -49,6 +49,7 @@ const ONLY_IN_LOGS: [&str; 9] = [
 /// Gives this thread and its children a loopback interface and a host name of their own. The
 /// folders contain fixed addresses, and RocksDB writes the host name into its tables.
 pub fn isolate() {
+    ministry_tests::needs::root();
     // SAFETY: no memory is involved; threads may have different namespaces.
     let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWUTS) };
     assert_eq!(unshared, 0, "new namespaces: {}", std::io::Error::last_os_error());

@@ -267,6 +267,7 @@ fn metrics_and_labels_remain() {
 
 #[test]
 fn mount_options_routes_and_documents_remain() {
+    ministry_tests::needs::root();
     let present = served();
     Release::all_and_legacy().for_each(|release| release.assert_kept("served.txt", &present));
 }

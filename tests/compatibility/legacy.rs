@@ -85,6 +85,7 @@ impl Node {
 
 #[test]
 fn a_node_that_is_killed_at_any_step_of_the_conversion_loses_nothing() {
+    ministry_tests::needs::root();
     let (node, snapshot) = (Node::new(), "logs/99-0");
     node.reset(snapshot);
     let expected = node.convert();
@@ -120,6 +121,7 @@ fn format_of(folder: &Path) -> u32 {
 
 #[test]
 fn a_folder_that_cannot_be_converted_keeps_its_format() {
+    ministry_tests::needs::root();
     let node = Node::new();
     let [data, original] = ["data", "nodes/0"].map(|name| node.top.path().join(name));
     let refused = |wrapper: &[&str], why: &str| {

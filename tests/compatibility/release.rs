@@ -27,7 +27,7 @@ pub struct Release {
 
 impl Release {
     fn named(name: &str) -> Release {
-        Release { folder: Path::new(env!("CARGO_MANIFEST_DIR")).join("compatibility").join(name) }
+        Release { folder: ministry_tests::root().join("tests/compatibility").join(name) }
     }
 
     pub fn all() -> impl Iterator<Item = Release> {

@@ -1,13 +1,9 @@
 //! The source of the product, for what no public interface shows.
 
 use std::fs;
-use std::path::Path;
 
 use ministry_tests::Program;
-
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
+pub use ministry_tests::root;
 
 /// Returns the code below a path, without tests and lines of comments.
 pub fn code(path: &str) -> String {

@@ -263,21 +263,25 @@ fn simplify(steps: &[Step], fails: impl Fn(&[Step]) -> bool) -> Vec<Step> {
 
 #[test]
 fn one_mount_does_what_a_local_file_system_does() {
+    ministry_tests::needs::root();
     compare_sequences("one_mount_does_what_a_local_file_system_does", 1, &Ministries::One);
 }
 
 #[test]
 fn two_mounts_in_turns_do_what_a_local_file_system_does() {
+    ministry_tests::needs::root();
     compare_sequences("two_mounts_in_turns_do_what_a_local_file_system_does", 2, &Ministries::One);
 }
 
 #[test]
 fn four_ministries_do_what_a_local_file_system_does() {
+    ministry_tests::needs::root();
     compare_sequences("four_ministries_do_what_a_local_file_system_does", 2, &Ministries::Several);
 }
 
 #[test]
 fn a_migrating_tree_does_what_a_local_file_system_does() {
+    ministry_tests::needs::root();
     compare_sequences(
         "a_migrating_tree_does_what_a_local_file_system_does",
         2,
@@ -295,6 +299,7 @@ fn the_same_seed_draws_the_same_steps() {
 /// folder, a difference is found.
 #[test]
 fn a_local_file_system_is_like_itself_and_a_mount_that_shows_another_is_found() {
+    ministry_tests::needs::root();
     let folder = sandbox::folder();
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o711);
     std::fs::set_permissions(folder.path(), mode).unwrap();

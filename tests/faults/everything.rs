@@ -71,9 +71,8 @@ fn nothing_is_left_behind(cluster: &Cluster, folders: &[&str]) {
 fn everything_synced_survives_the_death_of_all_processes() {
     let mut seed = Seed::of("everything_synced_survives_the_death_of_all_processes");
     let rounds = size("MINISTRY_ROUNDS", 4, 80);
-    let loop_disks = LoopDisk::is_possible();
-    println!("disks lose power: {loop_disks}");
-    let mut cluster = Cluster::with(Plan { loop_disks, ..Plan::default() }.with_short_grace());
+    let mut cluster =
+        Cluster::with(Plan { loop_disks: true, ..Plan::default() }.with_short_grace());
     std::fs::create_dir(cluster.mount(0).join("second")).unwrap();
     let made = cluster.create_ministry("/second");
     assert!(made.status.success(), "{made}");
@@ -92,7 +91,7 @@ fn everything_synced_survives_the_death_of_all_processes() {
     let (mut interrupted, mut operations) = (0, 0);
     for number in 0..rounds {
         let began = Instant::now();
-        let power_too = loop_disks && number % 4 != 1;
+        let power_too = number % 4 != 1;
         load = round(&mut cluster, load, &mut seed, power_too);
         let (cut_off, count) = (load.interrupted(), load.count());
         interrupted += cut_off;
@@ -119,8 +118,7 @@ fn everything_synced_survives_the_death_of_all_processes() {
 
 #[test]
 fn an_unsynced_append_does_not_harm_synced_bytes_of_its_block() {
-    let loop_disks = LoopDisk::is_possible();
-    let mut cluster = Cluster::with(Plan { nodes: 3, loop_disks, ..Plan::default() });
+    let mut cluster = Cluster::with(Plan { nodes: 3, loop_disks: true, ..Plan::default() });
     let other = cluster.add_mount();
     let (synced, added) = ([b's'; 12_199], [b'a'; 131]);
     let mut file = std::fs::File::create(cluster.mount(0).join("file")).unwrap();
@@ -169,8 +167,7 @@ fn fsync_reports_unsynced_data_after_a_crash_of_all_nodes_and_not_after_a_restar
 
 #[test]
 fn closed_files_survive_after_a_sync_of_the_mount() {
-    let loop_disks = LoopDisk::is_possible();
-    let mut cluster = Cluster::with(Plan { nodes: 3, loop_disks, ..Plan::default() });
+    let mut cluster = Cluster::with(Plan { nodes: 3, loop_disks: true, ..Plan::default() });
     let refused = cluster.plain_ctl().args(["sync", "/dev/null"]).fails();
     assert!(refused.err.contains("in a Ministry mount"), "{}", refused.err);
     let root = cluster.mount(0).to_owned();

@@ -8,7 +8,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
-use ministry_tests::loop_disk::LoopDisk;
 use ministry_tests::sizes::{share, size};
 use ministry_tests::{Cluster, Plan, wait};
 
@@ -145,7 +144,7 @@ fn each_fault_costs_programs_only_a_pause() {
     let faults = FAULTS.into_iter().filter(|(name, ..)| name.contains(&wanted));
     for (name, rounds, fault) in share(faults) {
         let (rounds, loop_disks) = (size("MINISTRY_ROUNDS", rounds, 100), name.contains("disk"));
-        if rounds == 0 || (loop_disks && !LoopDisk::is_possible()) {
+        if rounds == 0 {
             println!("{name}: left out");
             continue;
         }

@@ -8,9 +8,6 @@ use ministry_tests::{Cluster, Plan};
 
 #[test]
 fn synced_content_survives_the_move_out_of_the_inode() {
-    if !LoopDisk::is_possible() {
-        return println!("left out: there are no loop devices");
-    }
     let mut cluster =
         Cluster::with(Plan { nodes: 3, mounts: 2, loop_disks: true, ..Plan::default() });
     cluster.wait_until_healthy();

@@ -49,6 +49,7 @@ const CHECKS: &str = r#"
 
 #[test]
 fn the_log_names_each_user_through_failovers_a_split_and_a_kill() {
+    ministry_tests::needs::root();
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let prepare = "umask 0; mkdir -p m/t/old; for n in {1001..1004}; do seq $((n % 2 * 5000)) > m/t/old/$n; done
         ministryctl sync m/; ministryctl key create key; ministryctl watch :/t --cursor cursor --count 0";

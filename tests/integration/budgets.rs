@@ -109,10 +109,7 @@ fn open(path: &Path) -> File {
 
 #[test]
 fn calls_cost_what_the_page_says() {
-    if std::env::var_os("MINISTRY_MOUNT_OPTIONS").is_some() {
-        println!("skipped: the page is about mounts with default options");
-        return;
-    }
+    ministry_tests::needs::default_options();
     let cluster = start(2);
     let new = cluster.mount(0).join("new");
     std::fs::create_dir(&new).unwrap();
@@ -273,10 +270,7 @@ fn calls_cost_what_the_page_says() {
 
 #[test]
 fn calls_across_ministries_cost_what_the_page_says() {
-    if std::env::var_os("MINISTRY_MOUNT_OPTIONS").is_some() {
-        println!("skipped: the page is about mounts with default options");
-        return;
-    }
+    ministry_tests::needs::default_options();
     let cluster = start(1);
     cluster.add_ministries(&["one", "two"]);
     let name = |folder: &str, number: usize| cluster.mount(0).join(format!("{folder}/f{number}"));
@@ -294,10 +288,7 @@ fn calls_across_ministries_cost_what_the_page_says() {
 
 #[test]
 fn a_file_that_is_read_again_does_not_come_from_storage() {
-    if std::env::var_os("MINISTRY_MOUNT_OPTIONS").is_some() {
-        println!("skipped: it needs a mount with default options");
-        return;
-    }
+    ministry_tests::needs::default_options();
     let cluster = Cluster::with_two_mounts();
     let (path, content) = (cluster.mount(0).join("file"), tree::bytes(1, 8 << 20));
     std::fs::write(&path, &content).unwrap();

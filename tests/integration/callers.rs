@@ -220,7 +220,6 @@ END
 
 /// Older kernels drop the name, which docs/reference/posix-differences.md describes.
 const REFUSED_LOOKUP: &str = r#"
-printf '7.3\n%s\n' "$(uname -r)" | sort -VC || exit 0
 mkdir -m 700 private private/sub; mount -t tmpfs none private/sub
 fails_with denied user stat private/sub
 umount private/sub
@@ -241,7 +240,16 @@ wait $!
 "#;
 
 #[test]
+fn a_refused_lookup_leaves_what_is_mounted_below() {
+    ministry_tests::needs::root();
+    ministry_tests::needs::linux(7, 3);
+    let cluster = Cluster::light(1);
+    Program::script(&format!("{PRELUDE}{REFUSED_LOOKUP}")).env("a", cluster.mount(0)).ok();
+}
+
+#[test]
 fn calls_behave_as_on_a_local_disk() {
+    ministry_tests::needs::root();
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let second = cluster.add_mount_with("cache=none");
     let squashed = cluster.add_limited_mount(&["--all-squash", "2000:2000"]);
@@ -260,7 +268,6 @@ fn calls_behave_as_on_a_local_disk() {
         ("moved directories", MOVED_DIRECTORIES),
         ("squashed", SQUASHED),
         ("unnamed", UNNAMED),
-        ("refused lookup", REFUSED_LOOKUP),
         ("outage", OUTAGE),
     ] {
         let ended = Program::script(&format!("{PRELUDE}{script}"))

@@ -47,7 +47,7 @@ fn start() -> Cluster {
 
 /// Runs with a client's credentials, and leaves no process behind.
 fn script(cluster: &Cluster, name: &str, text: &str) -> Program {
-    let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples");
+    let examples = ministry_tests::root().join("docs/examples").display().to_string();
     let path = format!("{}:{examples}:{}", binaries().display(), std::env::var("PATH").unwrap());
     Program::script(&format!("{PRELUDE}{text}"))
         .isolated()

@@ -3,9 +3,9 @@
 use std::fs;
 
 use ministry_client::{Caller, InodeId, Published};
+use ministry_tests::library::connect;
 use ministry_tests::{Cluster, Plan};
 
-use crate::listing::connect;
 use crate::story::story;
 
 const EDITS: &str = r#"
@@ -32,12 +32,13 @@ const EDITS: &str = r#"
 
 #[test]
 fn of_two_private_copies_one_is_published_and_the_other_is_kept() {
+    ministry_tests::needs::root();
     let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     story(&cluster, EDITS).ok();
     let (mount, old) = (cluster.mount(0), vec![b'.'; 100_000]);
     fs::write(mount.join("a.txt"), &old).unwrap();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = connect(&cluster).await;
+        let client = connect(&cluster, "library").await;
         let begin = async |text: &'static str| {
             let session =
                 client.open_session(&Caller::root(), InodeId::ROOT, b"a.txt").await.unwrap();

@@ -21,10 +21,8 @@ fn plan() -> Plan {
     Plan { nodes: 3, disk_bytes: Some(DISK), ..Plan::default() }
 }
 
-fn cluster_on(file_system: FileSystem) -> Option<Cluster> {
-    file_system
-        .is_possible()
-        .then(|| Cluster::with(Plan { loop_disks: true, file_system, ..plan() }))
+fn cluster_on(file_system: FileSystem) -> Cluster {
+    Cluster::with(Plan { loop_disks: true, file_system, ..plan() })
 }
 
 fn available(data: &Path) -> u64 {
@@ -91,19 +89,19 @@ fn starts_and_removes(mut cluster: Cluster, fill: fn(&Path)) {
 
 #[test]
 fn nodes_start_and_remove_files_on_a_full_ext4() {
-    let Some(cluster) = cluster_on(FileSystem::Ext4) else { return };
+    let cluster = cluster_on(FileSystem::Ext4);
     starts_and_removes(cluster, occupy_all);
 }
 
 #[test]
 fn nodes_start_and_remove_files_on_a_full_xfs() {
-    let Some(cluster) = cluster_on(FileSystem::Xfs) else { return };
+    let cluster = cluster_on(FileSystem::Xfs);
     starts_and_removes(cluster, occupy_all);
 }
 
 #[test]
 fn nodes_start_and_remove_files_on_a_full_btrfs() {
-    let Some(cluster) = cluster_on(FileSystem::Btrfs) else { return };
+    let cluster = cluster_on(FileSystem::Btrfs);
     starts_and_removes(cluster, occupy_all);
 }
 
@@ -122,7 +120,7 @@ fn nodes_start_and_remove_files_without_free_inodes() {
 /// It gets whether a node is the file's master.
 fn overwrites_leave_the_reserve(is_full: fn(bool) -> bool) {
     const FILE_MIB: u64 = 40;
-    let Some(mut cluster) = cluster_on(FileSystem::Btrfs) else { return };
+    let mut cluster = cluster_on(FileSystem::Btrfs);
     let path = cluster.mount(0).join("file");
     let file = synced_file(&path, &vec![1; (FILE_MIB * MIB) as usize]);
     let place = cluster.json(&["where", "--fs-path", "/file"]);
@@ -179,7 +177,7 @@ fn overwrites_leave_the_reserve_of_btrfs_at_the_slaves_alone() {
 
 #[test]
 fn a_node_that_returns_to_overwritten_files_leaves_the_reserve_of_btrfs() {
-    let Some(mut cluster) = cluster_on(FileSystem::Btrfs) else { return };
+    let mut cluster = cluster_on(FileSystem::Btrfs);
     let path = cluster.mount(0).join("file");
     let file = synced_file(&path, &vec![1; 40 * MIB as usize]);
     cluster.stop_node(2);
@@ -218,9 +216,6 @@ fn make_syncfs_lie() {
 
 #[test]
 fn a_failed_disk_is_not_synced_although_syncfs_succeeds() {
-    if !LoopDisk::is_possible() {
-        return;
-    }
     sandbox::enter_mount_namespace();
     let folder = sandbox::folder();
     let path = folder.path().join("disk");

@@ -80,6 +80,7 @@ find . -type f | wc -l
 
 #[test]
 fn limited_mounts_keep_their_limits_through_failovers_and_migrations() {
+    ministry_tests::needs::root();
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let mut mounts = vec![("full", cluster.mount(0).to_owned())];
     Program::script(SETUP).env("full", cluster.mount(0)).ok();

@@ -71,9 +71,7 @@ fn ministers_still_squash_root() {
 
 #[test]
 fn an_id_mapped_mount_shifts_owners() {
-    if Program::script("printf '%s\\n' 6.12 $(uname -r) | sort -V | head -1").ok() != "6.12\n" {
-        return println!("skipped: it needs Linux 6.12");
-    }
+    ministry_tests::needs::linux(6, 12);
     let mut cluster = Cluster::light(1);
     cluster.add_mount_with("permissions=idmap");
     let script = r#"

@@ -9,13 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use futures::StreamExt;
-use ministry_client::{BootClock, Caching, Client, ClientConfig, NewObject};
+use ministry_client::{Client, NewObject};
+use ministry_tests::library::connect;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Program};
-use ministry_transport::{Identity, Role, Security, TcpConnector};
 use ministry_types::{Caller, InodeId};
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
 
 use crate::{MINUTE, text};
 
@@ -30,20 +28,6 @@ const LEASE_BYTES_MAX: u64 = 500;
 
 fn entries() -> usize {
     size("MINISTRY_ENTRIES", 15_000, 1_000_000) as usize
-}
-
-pub async fn connect(cluster: &Cluster) -> Client {
-    let identity = Identity::load(&cluster.new_client("library"), Role::Client).unwrap();
-    let addresses = (0..cluster.nodes()).map(|node| cluster.ports().node(node).parse().unwrap());
-    let config = ClientConfig {
-        security: Arc::new(Security::tls(identity).unwrap()),
-        connector: Arc::new(TcpConnector),
-        addresses: addresses.collect(),
-        rng: SmallRng::from_os_rng(),
-        clock: Arc::new(BootClock),
-        cache: Caching::Read,
-    };
-    Client::connect(config).await.unwrap()
 }
 
 /// Creates files `PREFIX0`, `PREFIX1`, ... with many parallel callers.
@@ -101,7 +85,7 @@ fn a_large_directory_is_listed_whole_in_constant_memory_while_it_changes() {
     let folder = cluster.mount(0).join("large");
     std::fs::create_dir(&folder).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let client = runtime.block_on(connect(&cluster));
+    let client = runtime.block_on(connect(&cluster, "library"));
     let directory = runtime.block_on(client.resolve(&Caller::root(), b"/large")).unwrap().inode;
     let count = entries();
     timed("creating", || runtime.block_on(make(&client, directory, "stays-", count)));

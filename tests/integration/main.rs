@@ -29,6 +29,7 @@ mod exerciser;
 mod expiry;
 mod file_handles;
 mod file_systems;
+mod files;
 mod full_disk;
 mod grants;
 mod kernel_cache;

@@ -156,6 +156,7 @@ fn a_user_mirrors_read_only_folders_and_removes_nothing_after_a_failure() {
 
 #[test]
 fn ephemeral_files_are_neither_copied_nor_removed() {
+    ministry_tests::needs::root();
     let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     let story = r#"
         mkdir -p "$m/app/locks"; setfattr -n ministry.ephemeral -v 1 "$m/app/locks"; touch "$m"/app/{data,locks/leader}

@@ -5,15 +5,16 @@ use std::path::Path;
 use std::process::Command;
 
 use ministry_tests::cluster::binaries;
+use ministry_tests::ports::Ports;
 use ministry_tests::process::Spawner;
-use ministry_tests::{Cluster, Plan, Program};
+use ministry_tests::{Cluster, Plan, Program, sandbox};
 
 use crate::{MINUTE, text};
 
 #[test]
 fn the_package_has_programs_that_run_and_their_pages() {
     let folder = tempfile::tempdir().unwrap();
-    let build = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/deb/build");
+    let build = ministry_tests::root().join("deploy/deb/build");
     let programs = binaries();
     let arguments = ["--programs", text(&programs), "--output", text(folder.path())];
     // Compression takes most of the time.
@@ -40,6 +41,26 @@ fn the_package_has_programs_that_run_and_their_pages() {
     {
         assert!(top.join("lib/systemd/system").join(unit).exists(), "{unit}");
     }
+}
+
+#[test]
+fn the_archive_and_the_package_each_give_a_mounted_cluster_with_one_command() {
+    let story = r#"
+        "$top/deploy/release" --programs "$bin" --output .
+        [ "$(sha256sum --check SHA256SUMS | grep -c OK)" = 2 ]
+        tar -xf ministry-*.tar.gz; dpkg-deb -x ministry_*.deb package
+        for hidden in "$bin" "$top"; do mount -t tmpfs none "$hidden"; done
+        for folder in ministry-*/bin package/usr/bin; do
+            ctl() { env -i HOME="$PWD" "$folder/ministryctl" "$@"; }
+            ctl local up --nodes 3 --port $port
+            findmnt -t fuse.ministry "$PWD/ministry"; cp SHA256SUMS ministry; cmp SHA256SUMS ministry/SHA256SUMS
+            ctl local down --wipe
+        done"#;
+    ministry_tests::needs::fuse();
+    let (home, ports) = (sandbox::folder(), Ports::reserve());
+    let script = Program::script(story).isolated().dir(home.path()).within(5 * MINUTE);
+    let script = script.env("top", ministry_tests::root()).env("bin", binaries());
+    script.env("port", ports.base().to_string()).env("DPKG_DEB_COMPRESSOR_LEVEL", "0").ok();
 }
 
 #[test]

@@ -148,7 +148,7 @@ fn a_full_volume_recovers_through_cleaning_up_and_keeps_its_standby() {
         .isolated()
         .dir(&cluster.scratch())
         .env("PATH", format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap()))
-        .env("EXAMPLES", concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples"))
+        .env("EXAMPLES", ministry_tests::root().join("docs/examples"))
         .env("MINISTRY_ADMIN", cluster.top().join("admin"))
         .env("A", cluster.mount(0).join("team"))
         .env("B", cluster.mount(1).join("team"))

@@ -1,6 +1,5 @@
 //! Runs the commands of the README and of the balancing demonstration, with a home directory of their own.
 
-use std::path::Path;
 use std::time::Duration;
 
 use ministry_tests::ports::Ports;
@@ -12,7 +11,7 @@ use crate::MINUTE;
 /// `tests/run` would run this test again.
 const BEFORE: &str = r#"
 set -x
-unset XDG_STATE_HOME XDG_CONFIG_HOME MINISTRY_ADMIN
+unset SUDO_{USER,UID} XDG_CACHE_HOME XDG_RUNTIME_DIR XDG_STATE_HOME XDG_CONFIG_HOME MINISTRY_ADMIN
 deploy/local/up() {
     command deploy/local/up --bin "$bin" --port "$port" "$@" > ~/summary
     eval "$(grep -o 'export .*' ~/summary)"
@@ -30,6 +29,13 @@ cmp ~/region ~/ministry/region
 [[ $(~/ministry/region 2>&1) == *usage* ]]
 ministryctl ministries | grep /builds
 deploy/local/down --wipe
+"#;
+
+/// The user `nobody` gets a checkout and programs that it can read, and `/dev/fuse` with the mode that udev gives it.
+const HOME: &str = r#"
+mkdir -p ~/{bin,dev,checkout/tests}; cp "$bin"/{ministryd,ministryctl} ~/bin; export bin=~/bin
+cp -r --parents Cargo.toml README.md deploy docs src tests/run ~/checkout; cd ~/checkout; chown -R nobody: ~
+mount -t tmpfs none ~/dev; cp -a /dev/fuse ~/dev; chmod 666 ~/dev/fuse; mount --bind ~/dev/fuse /dev/fuse
 "#;
 
 const README: &str = include_str!("../../README.md");
@@ -66,19 +72,41 @@ deploy/local/down --wipe
 
 #[test]
 fn every_command_of_the_readme_works_in_the_order_given() {
-    run(README, ("", AFTER), 3 * MINUTE);
+    run(README, ("", AFTER), "", 3 * MINUTE);
+}
+
+#[test]
+fn the_readme_works_for_a_user_without_root() {
+    let user = "setpriv --reuid nobody --regid $(id -g nobody) --clear-groups";
+    run(README, ("[ $EUID != 0 ]\n", AFTER), user, 3 * MINUTE);
+}
+
+#[test]
+fn through_sudo_the_cluster_belongs_to_the_user() {
+    let story = r#"
+        sed -E "s,^(nobody(:[^:]*){4}):[^:]*,\1:$HOME," /etc/passwd > ~/passwd; mount --bind ~/passwd /etc/passwd
+        sudo() { SUDO_USER=nobody SUDO_COMMAND="$*" HOME=~/root command "$@"; }
+        user() { setpriv --reuid nobody --regid $(id -g nobody) --clear-groups "$@"; }
+        sudo deploy/local/up --bin "$bin" --port $port --nodes 3
+        user cp README.md ~/ministry
+        fails sudo deploy/local/down --wipe; sudo deploy/local/down
+        fails "$bin/ministryctl" local up
+        fails findmnt ~/ministry; [ -z "$(find ~/.local ~/.cache -user root)" ]; [ ! -e ~/root ]
+"#;
+    run("", (story, ""), "", 3 * MINUTE);
 }
 
 #[test]
 fn the_balancing_commands_show_a_split_and_a_merge() {
     let around = (BEFORE_BALANCING, AFTER_BALANCING);
     let section = BALANCING.split("\n## ").find(|it| it.starts_with("Watch it on one machine"));
-    print!("{}", run(section.expect("the demonstration"), around, 15 * MINUTE));
+    print!("{}", run(section.expect("the demonstration"), around, "", 15 * MINUTE));
 }
 
-/// Runs the commands of a text between two scripts, and returns the output.
-fn run(text: &str, (before, after): (&str, &str), within: Duration) -> String {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+/// Runs the commands of a text between two scripts, and returns the output. `user`: the words that start its shell.
+fn run(text: &str, (before, after): (&str, &str), user: &str, within: Duration) -> String {
+    ministry_tests::needs::fuse();
+    let shell = r#"bash -euo pipefail -O inherit_errexit -c "$0" README "$@""#;
     let blocks = text.split("```").skip(1).step_by(2);
     let lines = blocks.flat_map(|block| block.strip_prefix("sh\n").expect("commands").lines());
     // Through `eval`, a failure on the left of `&&` also ends the script.
@@ -86,11 +114,11 @@ fn run(text: &str, (before, after): (&str, &str), within: Duration) -> String {
     sandbox::enter_mount_namespace();
     let (home, ports) = (sandbox::folder(), Ports::reserve());
     // The nodes end with the process namespace, also after a failure.
-    Program::script(&script)
+    Program::script(&format!("{HOME}export -f fails; {user} {shell}; exit"))
         .isolated()
-        .arg("README")
+        .arg(script)
         .args(lines)
-        .dir(&root)
+        .dir(ministry_tests::root())
         .env("HOME", home.path())
         .env("bin", cluster::binaries())
         .env("port", ports.base().to_string())

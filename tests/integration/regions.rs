@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ministry_tests::{Cluster, Program, wait};
 use serde_json::{Value, json};
@@ -169,7 +169,7 @@ fn programs_can_announce_their_regions() {
         [announce(&file.files[0], 5, 0), announce(&read_only, 0, 1), announce(&directory, 0, 1)];
     assert_eq!(refused.map(crate::errno), [libc::EINVAL, libc::EBADF, libc::ENOTTY]);
 
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/examples");
+    let examples = ministry_tests::root().join("docs/examples");
     let script = "cc -Wall -Werror -o $built region.c; $built $one/parts 0 2>&1 & python3 region.py $two/parts 1; wait $!";
     let both =
         Program::script(script).dir(&examples).env("built", cluster.scratch().join("region"));

@@ -54,6 +54,7 @@ fn upgrades_cause_no_error_with_the_caches_of_the_kernel() {
 
 #[test]
 fn kills_cause_no_wrong_byte_no_hang_and_no_false_sync() {
+    ministry_tests::needs::root();
     under_load("", "kill", size("MINISTRY_RESTARTS", 5, 100));
 }
 

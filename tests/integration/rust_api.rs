@@ -8,7 +8,7 @@ use ministry_tests::{Cluster, Plan};
 #[test]
 fn the_example_of_the_page_writes_a_file_that_a_mount_reads() {
     let block = format!("```rust\n{}```", include_str!("../../docs/examples/client.rs"));
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/rust-api.md");
+    let page = ministry_tests::root().join("docs/rust-api.md");
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.contains(&block), "copy docs/examples/client.rs into docs/rust-api.md");
 

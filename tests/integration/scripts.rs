@@ -4,7 +4,7 @@
 //! everything when it ends.
 
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use ministry_tests::ports::Ports;
 use ministry_tests::{Program, cluster, sandbox};
@@ -18,6 +18,7 @@ struct Place {
 
 impl Place {
     fn new() -> Place {
+        ministry_tests::needs::fuse();
         sandbox::enter_mount_namespace();
         Place { folder: sandbox::folder(), ports: Ports::reserve() }
     }
@@ -33,7 +34,7 @@ impl Place {
                 \"$@\"; }
             down() { \"$scripts/down\" --state \"$state\" \"$@\"; }
             ctl() { \"$bin/ministryctl\" --admin \"$state/admin\" \"$@\"; }\n";
-        let top = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests' folder");
+        let top = ministry_tests::root();
         Program::script(&format!("{prelude}{text}"))
             .isolated()
             .env("scripts", top.join("deploy/local"))
@@ -116,6 +117,24 @@ fn up_refuses_in_one_line_what_cannot_work() {
 }
 
 #[test]
+fn up_and_down_touch_neither_other_files_nor_the_mount_of_another_cluster() {
+    let story = r#"
+        mkdir -p "$state"/{log,nodes}; echo mine > "$state/log/file"
+        fails_with 'belongs to no local cluster' up --port $port
+        down --wipe; ctl local down --state "$state" --wipe; grep mine "$state/log/file"; rm -r "$state"
+        up --nodes 3 --port $port
+        other=(--state "$state.other")
+        fails_with 'something else' up "${other[@]}" --nodes 3 --port $((port + 10))
+        up "${other[@]}" --nodes 3 --port $((port + 10)) --no-mount; down "${other[@]}" --wipe
+        findmnt "$mount"
+        exec 3> "$mount/open"; fails_with 'run this again' down --wipe; echo kept >&3; exec 3>&-
+        mv "$state"/{run,lost}; fails_with 'still uses' down --wipe; mv "$state"/{lost,run}
+        down; rm "$state/created"; fails_with incomplete up; touch "$state/created"
+        up; grep kept "$mount/open""#;
+    Place::new().story(story).ok();
+}
+
+#[test]
 fn up_says_why_the_nodes_have_exited_instead_of_waiting_for_them() {
     let story = r#"
         broken="$state.bin"; mkdir "$broken"; ln -s "$bin/ministryctl" "$broken"
@@ -125,8 +144,8 @@ fn up_says_why_the_nodes_have_exited_instead_of_waiting_for_them() {
             local said; said=$(fails up --bin "$broken" --nodes 3 --port $port 2>&1)
             echo "$said"
             grep -E 'node . has ended: .*/dev/null/log' <<< "$said"
-            # That would be its timeout.
-            fails grep '^ministryctl:' <<< "$said"
+            # Any other line would be that of a timeout.
+            fails grep -v -e '^\[' -e 'has ended' -e 'too few nodes are left' <<< "$said"
         }
         refused; up; down; refused"#;
     Place::new().story(story).ok();
@@ -139,6 +158,8 @@ fn a_new_file_system_is_accepted_as_data_folder_and_closed_to_other_users() {
         ctl network create --data first --listen 127.0.0.1:$((port + 1)) --nodes 3
         "$bin/ministryd" run --data first &
         token=$(ctl --timeout 60s invite --node)
+        # An interrupted join leaves these.
+        touch second/{ministryd,addresses,ministry.toml}.new
         "$bin/ministryd" join "$token" --data second --listen 127.0.0.1:$((port + 2))
         [ "$(stat -c %a first second | xargs)" = '700 700' ]
         ls {first,second}/lost+found"#;

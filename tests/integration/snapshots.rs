@@ -94,6 +94,7 @@ fn the_usual_tools_read_a_snapshot_and_nothing_changes_it() {
 
 #[test]
 fn a_snapshot_is_compared_restored_and_cloned() {
+    ministry_tests::needs::root();
     let cluster = changed_team();
     let lines =
         shell(&cluster, "ctl snapshot diff /team one | cut -d '(' -f 1 | LC_ALL=C sort | xargs");

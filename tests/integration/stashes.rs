@@ -84,6 +84,7 @@ const GUARDS: &str = r#"
 
 #[test]
 fn a_stash_follows_its_rules_and_its_guards_remove_nothing() {
+    ministry_tests::needs::root();
     let cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     story(&cluster, RULES).ok();
     story(&cluster, GUARDS).ok();

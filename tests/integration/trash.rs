@@ -41,6 +41,7 @@ fn restore_and_compare(cluster: &Cluster, path: &str) {
 
 #[test]
 fn removed_trees_come_back_from_the_trash_unchanged() {
+    ministry_tests::needs::root();
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
     let files = sizes::size("MINISTRY_FILES", 30, 5000) as usize;
     fs::create_dir_all(cluster.scratch().join("team/tree")).unwrap();

@@ -110,7 +110,7 @@ fn the_tutorial_leads_to_a_team_directory_with_a_backup_and_monitoring() {
         .isolated()
         .dir(top.path())
         .env("bin", cluster::binaries())
-        .env("deploy", concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy"))
+        .env("deploy", ministry_tests::root().join("deploy"))
         .env("prometheus", cluster::tool("prometheus"))
         .within(3 * MINUTE)
         .ok();

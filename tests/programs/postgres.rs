@@ -18,6 +18,7 @@ const STRIDE: u64 = 1 << 32;
 
 #[test]
 fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
+    ministry_tests::needs::root();
     let mut cluster = Cluster::start();
     let (mut server, record) = founded(&cluster);
     let done = transfer(&server, size("MINISTRY_PGBENCH_SECONDS", 4, 600));
@@ -71,6 +72,7 @@ fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
 
 #[test]
 fn postgres_recovers_from_each_snapshot_under_pgbench() {
+    ministry_tests::needs::root();
     let mut cluster = Cluster::start();
     let (mut server, _) = founded(&cluster);
     cluster.migrate(&["split", "/postgres/pg_wal"]);

@@ -33,6 +33,7 @@ fn start_migrator(cluster: &Cluster, directories: &[&str]) -> Migrator {
 
 #[test]
 fn every_sentence_holds_on_a_local_disk_but_for_the_listed_differences() {
+    ministry_tests::needs::root();
     raw::signals_interrupt();
     let local = place::Local::new();
     run::run_all(run::Place::Local, local.path(), local.path(), None);
@@ -40,6 +41,7 @@ fn every_sentence_holds_on_a_local_disk_but_for_the_listed_differences() {
 
 #[test]
 fn every_sentence_holds_on_the_mounts() {
+    ministry_tests::needs::root();
     raw::signals_interrupt();
     let mut cluster = Cluster::light(2);
     run::run_all(run::Place::Mount, cluster.mount(0), cluster.mount(1), None);
@@ -48,6 +50,7 @@ fn every_sentence_holds_on_the_mounts() {
 
 #[test]
 fn every_sentence_holds_where_the_kernel_checks_permissions() {
+    ministry_tests::needs::root();
     raw::signals_interrupt();
     let mut cluster = Cluster::light(0);
     let [near, far] = [(); 2].map(|()| cluster.add_mount_with(OWN_PID_NAMESPACE));
@@ -57,6 +60,7 @@ fn every_sentence_holds_where_the_kernel_checks_permissions() {
 
 #[test]
 fn every_sentence_holds_in_a_directory_that_migrates() {
+    ministry_tests::needs::root();
     raw::signals_interrupt();
     let mut cluster = Cluster::light(2);
     let migrator = start_migrator(&cluster, &["cases"]);
@@ -68,11 +72,13 @@ fn every_sentence_holds_in_a_directory_that_migrates() {
 
 #[test]
 fn the_sentences_about_names_hold_across_ministries() {
+    ministry_tests::needs::root();
     across_ministries(|_, run| run());
 }
 
 #[test]
 fn the_sentences_about_names_hold_across_ministries_that_migrate() {
+    ministry_tests::needs::root();
     across_ministries(|cluster, run| {
         let migrator = start_migrator(cluster, &spread::HOMES);
         migrator.repeat(run);

@@ -41,7 +41,7 @@ files, locks and listings under way stay valid. A program can notice a split in 
 ";
 
 fn path() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/semantics.md")
+    ministry_tests::root().join("docs/semantics.md")
 }
 
 fn wrapped(text: &str, indent: &str) -> String {

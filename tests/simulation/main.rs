@@ -410,7 +410,9 @@ fn play(scenario: Scenario) {
 }
 
 fn play_seeds(scenario: Scenario, count: u64) {
-    play_these(scenario, &Vec::from_iter(1..=number(SCENARIO_SEEDS).unwrap_or(count)));
+    let count = number(SCENARIO_SEEDS).unwrap_or(count);
+    let first = number(FIRST_SEED).unwrap_or(1);
+    play_these(scenario, &Vec::from_iter(first..first + count));
 }
 
 fn play_these(scenario: Scenario, seeds: &[u64]) {

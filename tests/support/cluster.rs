@@ -19,7 +19,7 @@ use crate::mount::Mount;
 use crate::network::Network;
 use crate::ports::Ports;
 use crate::process::{Process, Spawner};
-use crate::{Ended, Program, fake_clock, sandbox, sizes, threads, wait};
+use crate::{Ended, Program, fake_clock, needs, sandbox, sizes, threads, wait};
 
 /// Timeout until the cluster serves. It takes less than a second on an idle machine.
 const SERVING: Duration = Duration::from_secs(60);
@@ -133,7 +133,8 @@ impl Cluster {
     /// five nodes on the disk.
     pub fn light(mounts: usize) -> Cluster {
         let plan = Plan { mounts, ..Plan::default() };
-        let light = Plan { nodes: 3, disk_bytes: Some(LIGHT_DISK_BYTES), ..plan };
+        let light =
+            Plan { nodes: 3, disk_bytes: needs::is_root().then_some(LIGHT_DISK_BYTES), ..plan };
         Cluster::with(if sizes::is_long() { plan } else { light })
     }
 
@@ -144,6 +145,9 @@ impl Cluster {
 
     /// As [`Cluster::with`], with `ministryd` and `ministryctl` from this folder.
     pub fn with_programs(plan: Plan, programs: &Path) -> Cluster {
+        if plan.mounts > 0 {
+            needs::fuse();
+        }
         let began = Instant::now();
         let mut cluster = Cluster::with_network(plan.network.then_some(plan.nodes));
         cluster.binaries = programs.to_owned();
@@ -162,6 +166,7 @@ impl Cluster {
         cluster.found(plan.nodes);
         cluster.join_nodes(plan.nodes);
         cluster.wait_until_serving();
+        crate::library::take_top_directory(&cluster);
         for _ in 0..plan.mounts {
             cluster.add_mount();
         }
@@ -181,7 +186,9 @@ impl Cluster {
     }
 
     fn with_network(nodes: Option<usize>) -> Cluster {
-        sandbox::enter_mount_namespace();
+        if needs::is_root() {
+            sandbox::enter_mount_namespace();
+        }
         // Before the spawner, whose processes must be in the same namespace.
         let network = nodes.map(Network::create);
         let folder = sandbox::folder();
@@ -551,6 +558,7 @@ impl Cluster {
 
     /// Delays these system calls of a node, as a slow disk does, until the result is dropped.
     pub fn delay_calls(&mut self, node: usize, calls: &str, by: Duration) -> Process {
+        needs::root();
         let mut strace = Command::new("strace");
         strace.args(["-fqq", "-o", "/dev/null", "-p", &self.running(node).id().to_string()]);
         strace

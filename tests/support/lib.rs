@@ -9,10 +9,12 @@
 
 pub mod cluster;
 mod fake_clock;
+pub mod library;
 pub mod load;
 pub mod loop_disk;
 pub mod migrator;
 pub mod mount;
+pub mod needs;
 pub mod network;
 pub mod pages;
 pub mod ports;
@@ -28,3 +30,12 @@ pub mod wait;
 
 pub use cluster::{Cluster, Plan};
 pub use program::{Ended, Program};
+
+/// Returns the top of the checkout. `tests/run` names it, because it compiles a copy.
+pub fn root() -> &'static std::path::Path {
+    static ROOT: std::sync::LazyLock<std::path::PathBuf> = std::sync::LazyLock::new(|| {
+        let compiled = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the top");
+        std::env::var_os("MINISTRY_ROOT").map_or_else(|| compiled.to_owned(), Into::into)
+    });
+    &ROOT
+}

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use crate::Program;
+use crate::{Program, needs};
 
 /// Default size of the image. Only what is written takes space.
 const BYTES: u64 = 4 << 30;
@@ -27,17 +27,6 @@ pub enum FileSystem {
 }
 
 impl FileSystem {
-    /// Returns whether this machine can have such a disk, and says so if not.
-    pub fn is_possible(self) -> bool {
-        let script = format!("grep -qw {0} /proc/filesystems || modprobe {0}", self.name());
-        let is_possible =
-            LoopDisk::is_possible() && Program::script(&script).run().status.success();
-        if !is_possible {
-            println!("skipped: this machine cannot mount {} on a loop device", self.name());
-        }
-        is_possible
-    }
-
     fn name(self) -> &'static str {
         match self {
             FileSystem::Ext4 => "ext4",
@@ -55,13 +44,9 @@ pub struct LoopDisk {
 }
 
 impl LoopDisk {
-    /// Returns whether this machine has loop devices. Containers often have none.
-    pub fn is_possible() -> bool {
-        File::open("/dev/loop-control").is_ok()
-    }
-
     /// Mounts an empty disk on a new folder. Its image lies beside the folder.
     pub fn create(path: &Path, file_system: FileSystem, bytes: Option<u64>) -> LoopDisk {
+        needs::loop_devices(file_system.name());
         let disk = LoopDisk { path: path.to_owned(), file_system };
         let bytes = bytes.unwrap_or(BYTES);
         File::create_new(disk.image()).and_then(|image| image.set_len(bytes)).expect("an image");

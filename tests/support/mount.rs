@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::process::{Process, Spawner};
-use crate::{sandbox, threads, wait};
+use crate::{needs, sandbox, threads, wait};
 
 /// With this option, which the program ignores, a mount runs in a PID namespace of its own.
 pub const OWN_PID_NAMESPACE: &str = "x-own-pid-namespace";
@@ -37,15 +37,19 @@ impl Mount {
         log: &Path,
         threads: Option<usize>,
     ) -> Mount {
+        needs::fuse();
         std::fs::create_dir_all(path).expect("the mount point can be made");
         let mut command = Command::new(ministryctl);
         if options.contains(OWN_PID_NAMESPACE) {
+            needs::root();
             command = Command::new("unshare");
             command.args(["--pid", "--kill-child"]).arg(ministryctl);
         }
         command.arg("mount").arg(path).arg("--foreground").arg("--identity").arg(identity);
-        // As for a local disk; by default a mount has neither.
-        command.args(["-o", "suid,dev"]);
+        if needs::is_root() {
+            // As for a local disk; by default a mount has neither.
+            command.args(["-o", "suid,dev"]);
+        }
         if let Some(count) = threads {
             command.args(["-o", &format!("threads={count}")]);
             threads::set_workers(&mut command, count);

@@ -39,6 +39,7 @@ impl Network {
     /// Moves this thread and its children into a new network namespace, and connects the namespaces of
     /// the nodes with it. Needs root, and [`sandbox::enter_mount_namespace`] before.
     pub fn create(nodes: usize) -> Network {
+        crate::needs::root();
         // SAFETY: no memory is involved; threads may have different network namespaces.
         let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET) };
         assert_eq!(unshared, 0, "a network namespace: {}", std::io::Error::last_os_error());

@@ -1,11 +1,9 @@
 //! Compares generated pages of the manual with their committed text.
 
-use std::path::Path;
-
 /// Fails unless the page, given from the repository's root, has this text. With
 /// `MINISTRY_UPDATE_DOCS`, writes it first.
 pub fn assert_current(page: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
+    let path = crate::root().join(page);
     if std::env::var_os("MINISTRY_UPDATE_DOCS").is_some() {
         std::fs::write(&path, text).expect("the page can be written");
     }

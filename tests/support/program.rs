@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::needs;
 use crate::process::end_with_parent;
 
 /// Default deadline of a program.
@@ -71,6 +72,7 @@ impl Program {
     /// Runs the program in new mount and process namespaces, so that its mounts and background
     /// processes end with it.
     pub fn isolated(mut self) -> Program {
+        needs::root();
         let unshare = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
         self.words.splice(..0, unshare.map(OsString::from));
         self
@@ -102,6 +104,7 @@ impl Program {
 
     /// Runs the program as this user with these supplementary groups.
     pub fn user(mut self, user: u32, group: u32, groups: &[u32]) -> Program {
+        needs::root();
         self.user = Some((user, group, groups.to_vec()));
         self
     }

@@ -1,13 +1,15 @@
 //! The environment of a test: its own mount namespace and folder.
 //!
 //! Mounts in the namespace end with its last process, so that a killed test leaves no dead mount.
-//! The next test removes folders of killed tests.
+//! The next test removes folders of killed tests. Users other than root have no namespace, so it also removes their mounts.
 
 use std::ffi::CString;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
+
+use crate::needs;
 
 /// Prefix of test folders; the process id follows.
 const PREFIX: &str = "ministry-test-";
@@ -18,6 +20,7 @@ thread_local! {
 
 /// Moves this thread and its children into a new mount namespace. Needs root.
 pub fn enter_mount_namespace() {
+    needs::root();
     if ENTERED.replace(true) {
         return;
     }
@@ -73,6 +76,7 @@ pub fn mounted_kind(path: &Path) -> Option<String> {
 
 /// Mounts a tmpfs of this size on a new folder.
 pub fn small_disk(path: &Path, bytes: u64) {
+    needs::root();
     std::fs::create_dir_all(path).expect("a folder");
     let place = CString::new(path.as_os_str().as_encoded_bytes()).expect("no zero byte in a path");
     let kind = CString::new("tmpfs").expect("no zero byte");
@@ -86,6 +90,9 @@ pub fn small_disk(path: &Path, bytes: u64) {
 
 /// Detaches a mount, whatever its state.
 pub fn detach(path: &Path) {
+    if !needs::is_root() {
+        return drop(std::process::Command::new("fusermount3").arg("-uzq").arg(path).status());
+    }
     let path = CString::new(path.as_os_str().as_encoded_bytes()).expect("no zero byte in a path");
     // SAFETY: a C string that lives through the call.
     unsafe { libc::umount2(path.as_ptr(), libc::MNT_DETACH) };
@@ -115,6 +122,8 @@ fn sweep() {
         if let Some(process) = process
             && !Path::new("/proc").join(process.to_string()).exists()
         {
+            let left = mounts().into_iter().filter(|(path, _)| path.starts_with(entry.path()));
+            left.for_each(|(path, _)| detach(&path));
             let _ = std::fs::remove_dir_all(entry.path());
         }
     }

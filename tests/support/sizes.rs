@@ -1,6 +1,6 @@
 //! Sizes of the test suites.
 //!
-//! `tests/run` should take at most 25 minutes, so it runs few rounds. `tests/run --long` sets
+//! `tests/run` must end soon, so it runs few rounds. `tests/run --long` sets
 //! `MINISTRY_LONG` and runs the full sizes. Each size also has its own environment variable.
 
 /// Returns whether the full sizes are requested.
