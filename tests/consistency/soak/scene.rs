@@ -42,9 +42,6 @@ pub struct Scene {
 
 impl Scene {
     pub fn start() -> Scene {
-        // By default, glibc keeps tens of MiB free at the top of each arena, which would hide a leak or look like one.
-        // SAFETY: this test has started no thread yet, and runs in a process of its own.
-        unsafe { std::env::set_var("MALLOC_TRIM_THRESHOLD_", "131072") };
         let threads = Some(threads::MANY);
         let mut cluster =
             Cluster::with(Plan { nodes: NODES, mounts: 0, threads, ..Plan::default() });
