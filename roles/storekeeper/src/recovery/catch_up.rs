@@ -409,7 +409,8 @@ impl Return<'_> {
         }
         if let Err(failure) = &levelled {
             let reason = format!("file {inode}: {failure}");
-            if !matches!(failure, Failure::Replaced) {
+            // Only the first failure of an attempt is its cause.
+            if self.is_needed() {
                 tracing::warn!(%pg, node = node.short(), reason, "a member cannot return");
             }
             recovery.replication.groups.fail_joining(pg, node, &reason);

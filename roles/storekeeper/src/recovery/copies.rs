@@ -183,6 +183,15 @@ impl Copies<'_> {
         node == self.me() || view.in_sync_slaves(self.pg(), self.since).contains(&node)
     }
 
+    /// Fails if a member that has given no reply has left. Only otherwise does its silence mean that its release lacks the request.
+    pub(super) fn ensure_present(&self, node: NodeId) -> Result<(), Failure> {
+        let is_joining = self.recovery.replication.groups.is_joining(self.pg(), node);
+        match is_joining || self.is_in_sync(node) {
+            true => Ok(()),
+            false => Err(Failure::Failed(format!("node {} has left", node.short()))),
+        }
+    }
+
     fn request(&self, action: DataAction) -> DataRequest {
         DataRequest::new(self.pg(), self.object, self.since, action)
     }

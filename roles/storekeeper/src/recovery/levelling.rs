@@ -162,6 +162,14 @@ impl<'a> Levelling<'a> {
     async fn refill_locked(&self, outvoted: Option<Victim>) -> Result<u64, Failure> {
         let refilled = Box::pin(refill::object(self.copies(), outvoted)).await?;
         self.findings.lock().add(refilled.findings);
+        // Equal blocks are not enough: a copy with an old header would lose them at the next request.
+        if refilled.were_unaligned && matches!(self.purpose, Purpose::Scrub(_)) {
+            match Box::pin(sequences::align(self.copies())).await {
+                // A majority can still repair the blocks.
+                Err(Failure::Failed(reason)) => self.findings.lock().trouble = Some(reason),
+                aligned => aligned?,
+            }
+        }
         if let Purpose::Restart(current) = &self.purpose {
             let usable = refilled.voters.into_iter();
             *self.voters.lock() = usable.filter(|node| current.contains(node)).collect();
@@ -464,8 +472,13 @@ impl<'a> Levelling<'a> {
             } else if let Some(proof) = self.is_behind(&jury).await? {
                 self.refill_locked(Some(self.excused_master(proof))).await?;
             }
-            let mut copied = transfer.copy(last, Check::Except(&[])).await?;
+            let (copied, confirmed) = tokio::join!(
+                transfer.copy(last, Check::Except(&[])),
+                sequences::confirm(self.copies(), self.witness())
+            );
+            let mut copied = copied?;
             if let Copied::All(region) = &mut copied {
+                confirmed?;
                 region.round_trips += u32::from(is_absent);
             }
             return Ok(copied);

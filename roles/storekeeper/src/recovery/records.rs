@@ -60,7 +60,7 @@ fn read(recovery: &Recovery, object: ObjectId, action: &DataAction) -> Ranges {
     }
 }
 
-/// Asks a member that is in sync or returns. Without an answer, all these bytes count.
+/// Asks a member that is in sync or returns. If its release has no record, all these bytes count.
 async fn ask(
     copies: Copies<'_>,
     node: NodeId,
@@ -75,6 +75,9 @@ async fn ask(
         let request = DataRequest::new(copies.pg(), object, since, action);
         let reply = deliver(&delivery, request, &Bytes::new(), |_| {}).await;
         let reply = reply.map_err(|error| Failure::at(node, error))?;
+        if reply.is_none() {
+            copies.ensure_present(node)?;
+        }
         let ranges = reply.and_then(|(_, payload)| postcard::from_bytes(&payload).ok());
         ranges.unwrap_or_else(|| vec![bytes.clone()])
     };

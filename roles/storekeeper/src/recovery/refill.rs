@@ -34,6 +34,8 @@ pub(super) struct Refilled {
     pub voters: Vec<NodeId>,
     /// All data lies before this offset.
     pub end: u64,
+    /// The usable copies had different truncate sequences.
+    pub were_unaligned: bool,
 }
 
 /// Refills the members that need it, and `outvoted`. The caller has the lock of the whole object.
@@ -65,6 +67,7 @@ pub(super) async fn object(
     let has_data =
         sources.iter().any(|(_, of)| matches!(of, Replica::Usable { has_data: true, .. }));
     let end = sources.iter().filter_map(|(_, replica)| length(*replica)).max().unwrap_or(0);
+    let were_unaligned = sources.iter().any(|(_, replica)| replica.sequence() != newest);
     sources.retain(|(_, replica)| replica.sequence() == newest);
     // After a loss of power, the master may lack what was not synced.
     let has_lost_writes = recovery.replication.view.map().verifier(pg) == copies.since;
@@ -96,7 +99,7 @@ pub(super) async fn object(
     }
     recovery.presence.clear(pg, copies.object.inode);
     let usable = found.iter().skip(1).filter(|(_, replica)| replica.sequence().is_some());
-    Ok(Refilled { findings, voters: usable.map(|(node, _)| *node).collect(), end })
+    Ok(Refilled { findings, voters: usable.map(|(node, _)| *node).collect(), end, were_unaligned })
 }
 
 fn length(replica: Replica) -> Option<u64> {

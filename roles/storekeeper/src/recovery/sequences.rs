@@ -33,6 +33,21 @@ pub(super) async fn prove_ahead(
     }
 }
 
+/// Fails with [`Failure::Unaligned`] if the witness is ahead of the master. A member that got the witness's blocks with the
+/// master's sequence would lose them again, together with the master.
+pub(super) async fn confirm(copies: Copies<'_>, witness: Option<NodeId>) -> Result<(), Failure> {
+    let Some(witness) = witness else { return Ok(()) };
+    // The comparison of the blocks deals with a witness that fails.
+    match copies.survey(&[witness]).await.as_deref() {
+        Ok(&[(_, Replica::Usable { sequence, .. }), (_, theirs)])
+            if theirs.sequence() > Some(sequence) =>
+        {
+            Err(Failure::Unaligned)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Makes one step towards equal sequences at the in-sync members. The caller has the lock of the whole object.
 pub(super) async fn align(copies: Copies<'_>) -> Result<(), Failure> {
     let found = copies.survey_in_sync().await?;

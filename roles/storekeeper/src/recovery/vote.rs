@@ -278,9 +278,11 @@ impl Poll<'_> {
                 self.sequence(*at).is_some_and(|theirs| Some(theirs) < self.sequence(to))
             });
             let is_alone = winners.iter().all(|at| self.sequence(*at) != self.sequence(to));
+            let is_behind = self.sequence(to).is_some()
+                && winners.iter().all(|at| self.sequence(*at) > self.sequence(to));
             let is_cut = is_ahead && self.may_be_cut(block);
             // With other truncations, it would lose the new blocks again, or keep truncated ones.
-            if (is_outvoted && is_alone || is_cut && !winners.contains(&to))
+            if (is_outvoted && is_alone || (is_cut || is_behind) && !winners.contains(&to))
                 && !mutant!("vote-ignores-truncations")
             {
                 let is_damage = self.voters != Voters::Restarted && !(is_outvoted && is_cut);

@@ -136,6 +136,7 @@ pub const USUAL: &str = "lost.stop-xyb.current.back-bxy.late,\
     old-shadows.stop-b.current.back-b.early,\
     old-objects.crash-xby.current.back-bxy.early,\
     damaged.running,\
+    damaged.stop-xby.current.back-xby.late,\
     old-store.stop-bxy.current.back-bxy.early,\
     old-store.stop-xby.missed.back-xby.late,\
     old-folder.crash-all.current.back-bxy.early,\

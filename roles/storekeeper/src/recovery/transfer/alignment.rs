@@ -31,6 +31,7 @@ impl Transfer<'_> {
             }
         };
         let Some(theirs) = theirs else {
+            self.copies.ensure_present(node)?;
             let proof = Proof::of_unknown_store(object);
             let set = |sequence| destruction::set_sequence(proof, sequence);
             return Ok(Some(mine.map_or_else(|| destruction::discard(proof), set)));

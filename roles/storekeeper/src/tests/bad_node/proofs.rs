@@ -152,3 +152,44 @@ async fn content_that_is_ahead_of_the_log_outlasts_a_master_with_an_earlier_mark
     bench.scrub(Some(1)).await;
     assert_eq!(bench.are_right(), [true; 3]);
 }
+
+impl Bench {
+    /// Gives a member the header and the checksums from before the last truncation.
+    async fn put_back_header(&mut self, member: usize, earlier: &MemoryDisk) {
+        self.stop(member).await;
+        let sums = data_path(self.object).replace(".data", ".sum");
+        self.disk(member).put_back(earlier, |path| path == sums);
+        self.start(member).await;
+        sleep(REST).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scrub_leaves_no_old_header_that_would_cut_the_file_again() {
+    for (bad, is_same) in [(0, false), (1, false), (0, true), (2, true)] {
+        let mut bench = Bench::new().await;
+        let earlier = bench.disk(bad).copy();
+        bench.marks = vec![mark(2, 0)];
+        bench.write(0, if is_same { bench.bytes.clone().into() } else { bytes(3, LENGTH) }).await;
+        sleep(REST).await;
+        bench.put_back_header(bad, &earlier).await;
+        bench.scrub(None).await;
+        assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![bad]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_passes_no_old_header_on_to_a_new_disk() {
+    for is_same in [false, true] {
+        let mut bench = Bench::new().await;
+        let earlier = bench.disk(0).copy();
+        bench.marks = vec![mark(2, 0)];
+        bench.write(0, if is_same { bench.bytes.clone().into() } else { bytes(3, LENGTH) }).await;
+        sleep(REST).await;
+        bench.put_back_header(0, &earlier).await;
+        bench.replace_disk(2).await;
+        assert!(!bench.reads_wrongly().await);
+        bench.scrub(None).await;
+        assert!(bench.are_right()[1]);
+    }
+}
