@@ -48,15 +48,22 @@ impl Owner {
     async fn file(&self, inode: InodeId) -> Option<Registered> {
         let ministry = self.ministry;
         // Before the probe, because the announcement ends when the file gets its content.
-        if self.is_announced(inode).await? {
-            return Some(Registered::Pending);
-        }
+        let announced = self.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
+            node.is_announced(context, ministry, inode).await
+        });
+        let if_absent = match announced.await {
+            Ok(Ok(true)) => return Some(Registered::Pending),
+            Ok(Ok(false)) => Registered::Removed,
+            // To wait for an old minister would stop a rolling upgrade.
+            Err(CallError::Unsendable { .. }) => Registered::RemovedOrStaged,
+            Ok(Err(_)) | Err(_) => return None,
+        };
         let probed = self.call(WIRE_VERSION_MIN, |node, context| async move {
             node.volume_task(context, ministry, VolumeTask::Probe(vec![inode])).await
         });
         let TaskReply::Probed(mut found) = probed.await.ok()?.ok()? else { return None };
         let logged = match found.pop()? {
-            Probed::Absent => return Some(Registered::Removed),
+            Probed::Absent => return Some(if_absent),
             Probed::Found(facts) => facts.truncate_sequence,
             Probed::Unknown | Probed::Unreadable => return None,
         };
@@ -69,18 +76,6 @@ impl Owner {
             true => Registered::Exists(layout.marks().to_vec()),
             false => Registered::Pending,
         })
-    }
-
-    async fn is_announced(&self, file: InodeId) -> Option<bool> {
-        let ministry = self.ministry;
-        let asked = self.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
-            node.is_announced(context, ministry, file).await
-        });
-        match asked.await {
-            // An old minister cannot tell. To wait for it would stop a rolling upgrade.
-            Err(CallError::Unsendable { .. }) => Some(false),
-            answer => answer.ok()?.ok(),
-        }
     }
 
     async fn shadow(&self, number: InodeId) -> Option<Registered> {

@@ -19,6 +19,8 @@ pub enum Registered {
     Exists(Vec<TruncateMark>),
     /// The file is staged or inline. A client stores such content first, and the log learns its mark afterwards.
     Pending,
+    /// It has none with this number, but its minister is of release 0.2.0, and cannot tell a removed file from a staged one.
+    RemovedOrStaged,
 }
 
 impl Registered {
@@ -27,7 +29,7 @@ impl Registered {
         match self {
             Registered::Removed => None,
             Registered::Exists(marks) => Some(marks.last().map_or(0, |mark| mark.sequence)),
-            Registered::Pending => Some(u64::MAX),
+            Registered::Pending | Registered::RemovedOrStaged => Some(u64::MAX),
         }
     }
 
@@ -56,6 +58,20 @@ impl Proof {
             logged.sequence().is_none_or(is_replaced),
             object,
             "its ministry has removed it",
+        )
+    }
+
+    /// The ministry lacks the file, and one of these members has its tombstone. They are in sync, so that one would have refused
+    /// staged content, which the client then gives to the ministry.
+    pub fn of_tombstone(
+        object: ObjectId,
+        in_sync: &[NodeId],
+        logged: &Registered,
+    ) -> Option<Proof> {
+        Proof::given(
+            *logged == Registered::RemovedOrStaged && !in_sync.is_empty(),
+            object,
+            "its ministry lacks it, and a member has removed it",
         )
     }
 
@@ -138,6 +154,7 @@ mod tests {
             (file, Registered::Removed, true, true),
             (file, Registered::Exists(Vec::new()), false, true),
             (file, Registered::Pending, false, false),
+            (file, Registered::RemovedOrStaged, false, false),
             (file, at(4), false, true),
             (file, at(5), false, false),
             (file, at(6), false, false),

@@ -31,6 +31,10 @@ pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> 
     if logged == Registered::Removed {
         return Ok(Proof::of_removal(object, 0, &logged));
     }
+    let in_sync = Vec::from_iter(holders.iter().copied().filter(|node| copies.is_in_sync(*node)));
+    if let Some(proof) = Proof::of_tombstone(object, &in_sync, &logged) {
+        return Ok(Some(proof));
+    }
     // A member that has not answered may have the second tombstone.
     found.into_iter().try_for_each(|(_, copy)| copy.map(drop))?;
     let Some(&node) = holders.first() else {
