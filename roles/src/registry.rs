@@ -84,7 +84,10 @@ impl Owner {
             node.shadows(context, ministry, file).await
         });
         let is_meant = |shadow: &Shadow| file.shadow(shadow.slot) == number;
-        let found = listed.await.ok()?.ok()?.into_iter().find(is_meant);
+        let found = match listed.await {
+            Err(CallError::Unsendable { .. }) => return Some(Registered::Unknown),
+            listed => listed.ok()?.ok()?.into_iter().find(is_meant),
+        };
         Some(found.map_or(Registered::Removed, |of| Registered::Exists(vec![of.own_mark()])))
     }
 

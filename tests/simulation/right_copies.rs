@@ -5,6 +5,7 @@
 //! no read finds it.
 
 use std::backtrace::Backtrace;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -79,12 +80,17 @@ impl RightCopies {
     fn check(&self, inode: InodeId, bytes: Range<u64>, cause: impl fmt::Display) {
         let State { disks, promises } = &mut *self.0.lock();
         let Some(promises) = promises.get_mut(&inode) else { return };
-        promises.retain(|Promise { object, name, bytes: promised }| {
+        let Some(object) = promises.first().map(|promise| promise.object) else { return };
+        let live = open_all(disks, |_| vec![object]);
+        // To list the folders takes long.
+        let shadows = LazyCell::new(|| open_all(disks, |disk| shadows_of(disk, object).collect()));
+        promises.retain(|Promise { name, bytes: promised, .. }| {
             let mut blocks = (0..).step_by(BLOCK_BYTES).zip(promised.chunks(BLOCK_BYTES));
             let Some((offset, _)) = blocks.find(|(offset, block)| {
                 (*offset < bytes.end && bytes.start < offset + BLOCK_BYTES as u64)
                     && !is_zero(block)
-                    && !has_copy(disks, *object, *offset, block)
+                    && !has_copy(&live, *offset, block)
+                    && !has_copy(&shadows, *offset, block)
             }) else {
                 return true;
             };
@@ -98,22 +104,22 @@ impl RightCopies {
     }
 }
 
-fn has_copy(
+/// Opens the data files of some objects of each disk.
+fn open_all(
     disks: &BTreeMap<usize, MemoryDisk>,
-    object: ObjectId,
-    offset: u64,
-    block: &[u8],
-) -> bool {
-    let is_in = |disk: &MemoryDisk, object: ObjectId| {
+    objects: impl Fn(&MemoryDisk) -> Vec<ObjectId>,
+) -> Vec<Arc<dyn DiskFile>> {
+    let all = disks.values().flat_map(|disk| objects(disk).into_iter().map(move |of| (disk, of)));
+    all.filter_map(|(disk, object)| disk.open(&data_path(object), false).ok()?).collect()
+}
+
+fn has_copy(files: &[Arc<dyn DiskFile>], offset: u64, block: &[u8]) -> bool {
+    files.iter().any(|file| {
         let mut found = Vec::new();
-        if let Ok(Some(file)) = disk.open(&data_path(object), false) {
-            drop(file.read_into(&mut found, offset, block.len()));
-        }
+        drop(file.read_into(&mut found, offset, block.len()));
         found.resize(block.len(), 0);
         found == block
-    };
-    disks.values().any(|disk| is_in(disk, object))
-        || disks.values().any(|disk| shadows_of(disk, object).any(|shadow| is_in(disk, shadow)))
+    })
 }
 
 /// Returns the shadows of an object that have a file of data on a disk.

@@ -1,5 +1,6 @@
 //! What a master of file data learns from a ministry about files whose content is ahead of the log.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_client::{Caching, NewObject, OpenFlags};
@@ -55,19 +56,25 @@ pub fn play(run: &mut Run) -> Option<()> {
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         client.write(&file, 0, vec![1; 20_000].into()).await?;
         client.close(file).await;
+        // The journal waits for the content of the first file, so the log does not have the second yet.
+        let (_, file) = client.create_and_open(&me(), own, b"second", 0o644, flags, true).await?;
+        client.write(&file, 0, vec![2; 20_000].into()).await?;
+        client.close(file).await;
         client.flush_all().await?;
         Ok(client)
     });
-    let stored = |run: &Run| (0..node_count()).find_map(|node| run.world.objects(node).pop());
-    while stored(run).is_none() && run.shared.working() > 0 {
+    let stored =
+        |run: &Run| BTreeSet::from_iter((0..node_count()).flat_map(|node| run.world.objects(node)));
+    while stored(run).len() < 2 && run.shared.working() > 0 {
         run.steps(1).then_some(())?;
     }
-    let staged = stored(run).expect("the content has reached storage").inode;
+    let staged = stored(run).iter().map(|object| object.inode).max().expect("content is stored");
     run.world.pause(writer, PAUSE);
     expect(run, staged, |answer| *answer == Registered::Pending)?;
     expect(run, InodeId(staged.0 + 1), |answer| *answer == Registered::Removed)?;
     run.world.wire_version_max = WIRE_VERSION_OF_LEVEL_4 - 1;
     expect(run, staged, |answer| *answer == Registered::RemovedOrStaged)?;
+    expect(run, staged.shadow(0), |answer| *answer == Registered::Unknown)?;
     run.world.wire_version_max = u32::MAX;
     until_working(run, 0).then_some(())?;
     expect(run, staged, |answer| matches!(answer, Registered::Exists(marks) if marks.len() == 1))?;

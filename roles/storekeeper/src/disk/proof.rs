@@ -21,6 +21,8 @@ pub enum Registered {
     Pending,
     /// It has none with this number, but its minister is of release 0.2.0, and cannot tell a removed file from a staged one.
     RemovedOrStaged,
+    /// The number is that of a shadow, and a minister of release 0.2.0 does not list these.
+    Unknown,
 }
 
 impl Registered {
@@ -29,7 +31,9 @@ impl Registered {
         match self {
             Registered::Removed => None,
             Registered::Exists(marks) => Some(marks.last().map_or(0, |mark| mark.sequence)),
-            Registered::Pending | Registered::RemovedOrStaged => Some(u64::MAX),
+            Registered::Pending | Registered::RemovedOrStaged | Registered::Unknown => {
+                Some(u64::MAX)
+            }
         }
     }
 
@@ -55,21 +59,21 @@ impl Proof {
         // The slot of a shadow is used again.
         let is_replaced = |newest| object.inode.is_shadow() && newest != sequence;
         Proof::given(
-            logged.sequence().is_none_or(is_replaced),
+            *logged != Registered::Unknown && logged.sequence().is_none_or(is_replaced),
             object,
             "its ministry has removed it",
         )
     }
 
-    /// The ministry lacks the file, and one of these members has its tombstone. They are in sync, so that one would have refused
-    /// staged content, which the client then gives to the ministry.
+    /// The ministry lacks the file, and one of these members has its tombstone. They are in sync or have left last, so that one would
+    /// have refused staged content, which the client then gives to the ministry.
     pub fn of_tombstone(
         object: ObjectId,
-        in_sync: &[NodeId],
+        holders: &[NodeId],
         logged: &Registered,
     ) -> Option<Proof> {
         Proof::given(
-            *logged == Registered::RemovedOrStaged && !in_sync.is_empty(),
+            *logged == Registered::RemovedOrStaged && !holders.is_empty(),
             object,
             "its ministry lacks it, and a member has removed it",
         )
@@ -159,6 +163,7 @@ mod tests {
             (file, at(5), false, false),
             (file, at(6), false, false),
             (file.shadow(0), Registered::Removed, true, true),
+            (file.shadow(0), Registered::Unknown, false, false),
             (file.shadow(0), at(5), false, false),
             (file.shadow(0), at(6), true, true),
         ] {

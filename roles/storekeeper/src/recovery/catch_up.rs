@@ -309,14 +309,19 @@ impl Return<'_> {
         Ok(copied)
     }
 
-    /// Returns those of these files that free space at the member. Only a retry looks for truncated ones, which costs requests.
+    /// Returns those of these files that free space at the member. Only a retry looks for truncated ones and for shadows that are
+    /// gone, which costs requests.
     async fn shrunk(&self, files: Files, is_retry: bool) -> Files {
         let Return { recovery, since, node, .. } = *self;
         let judged = files.into_iter().map(|(inode, ranges)| async move {
             let object = ObjectId { inode, shard: self.objects.shard };
             let copies = Copies { recovery, since, object };
             let is_cut = is_retry && ranges.last().is_some_and(|last| last.end == ALL_BYTES.end);
-            let frees_space = recovery.replication.local.is_purged(object)
+            let local = &recovery.replication.local;
+            let frees_space = local.is_purged(object)
+                || (is_retry
+                    && inode.is_shadow()
+                    && matches!(local.examine(object).await, Ok(Replica::Absent)))
                 || (is_cut
                     && self.is_needed()
                     && matches!(copies.survey(&[node]).await.as_deref(), Ok(&[(_, mine), (_, theirs)]) if may_shrink(theirs, mine)));

@@ -245,6 +245,16 @@ impl Copies<'_> {
         self.change(node, DataAction::Mend(step), Bytes::new()).await
     }
 
+    /// Makes a member drop its tombstones. It need not be in sync: after a blackout, none is until the master has read its copies.
+    pub(super) async fn forget_removals(&self, node: NodeId) -> Result<(), Failure> {
+        if node == self.me() {
+            return self.mend(node, Mend::ForgetRemovals).await;
+        }
+        let reply = self.send(node, self.request(DataAction::Mend(Mend::ForgetRemovals))).await?;
+        let keeps = || format!("node {} has left, or must be upgraded", node.short());
+        reply.map(drop).ok_or_else(|| Failure::Failed(keeps()))
+    }
+
     /// Sends a [`DataAction::Compare`] for its effect on the truncations of a node.
     pub(super) async fn align(
         &self,

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use ministry_types::ObjectId;
 use ministry_types::stores::Replica;
-use ministry_wire::data::Mend;
 
 use super::copies::Copies;
 use super::failure::Failure;
@@ -16,9 +15,10 @@ use crate::disk::proof::{Proof, Registered};
 /// Returns the proof of the removal. `None`: the file exists, and the members have dropped their false tombstones.
 pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> {
     let Copies { recovery, since, object } = copies;
-    let mut nodes = BTreeSet::from([copies.me()]);
+    let mut current = recovery.references(copies.pg(), since);
+    current.push(copies.me());
+    let mut nodes = BTreeSet::from_iter(current.iter().copied());
     nodes.extend(recovery.replication.groups.slaves_for_levelling(copies.pg(), since));
-    nodes.extend(recovery.references(copies.pg(), since));
     let found = join_all(nodes.iter().map(async |node| (*node, copies.examine(*node).await))).await;
     let holders = found.iter().filter(|(_, copy)| matches!(copy, Ok(Some(Replica::Purged))));
     let holders = Vec::from_iter(holders.map(|(node, _)| *node));
@@ -31,8 +31,8 @@ pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> 
     if logged == Registered::Removed {
         return Ok(Proof::of_removal(object, 0, &logged));
     }
-    let in_sync = Vec::from_iter(holders.iter().copied().filter(|node| copies.is_in_sync(*node)));
-    if let Some(proof) = Proof::of_tombstone(object, &in_sync, &logged) {
+    current.retain(|node| holders.contains(node));
+    if let Some(proof) = Proof::of_tombstone(object, &current, &logged) {
         return Ok(Some(proof));
     }
     // A member that has not answered may have the second tombstone.
@@ -42,5 +42,5 @@ pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> 
     };
     tracing::error!(inode = %object.inode, at = node.short(),
         "a node has a tombstone of a file that exists; its store may be of another cluster");
-    copies.mend(node, Mend::ForgetRemovals).await.map(|()| None)
+    copies.forget_removals(node).await.map(|()| None)
 }

@@ -16,7 +16,7 @@ use ministry_types::{NodeId, TruncateMark};
 use super::copies::Copies;
 use super::destruction;
 use super::failure::Failure;
-use crate::disk::proof::Proof;
+use crate::disk::proof::{Proof, Registered};
 
 /// Returns the proof with which a member that has the sequence `theirs` can step back to that of the master. `None`: the
 /// master has made the truncations instead.
@@ -73,6 +73,10 @@ async fn raise(
     sequence: u64,
 ) -> Result<Option<Proof>, Failure> {
     let logged = copies.registered().await?;
+    if logged == Registered::Unknown {
+        // A mark that cuts nothing would give the blocks of an earlier shadow in this slot to the new one.
+        return Err(Failure::Failed("its minister must decide, after its upgrade".to_owned()));
+    }
     let proof = Proof::of_unlogged(copies.object, sequence, &logged);
     if proof.is_none() {
         let marks = marks_up_to(logged.into_marks(), sequence);

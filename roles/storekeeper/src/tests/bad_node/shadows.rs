@@ -293,3 +293,51 @@ async fn a_truncation_that_a_write_has_passed_counts_as_missed() {
         }
     }
 }
+
+impl Bench {
+    /// Takes three snapshots and overwrites the file after each. The third member then leaves.
+    async fn leave_with_three_shadows(&mut self) -> Vec<Taken> {
+        let mut all = Vec::new();
+        for slot in 0..3 {
+            all.push(self.take(slot));
+            self.write(0, bytes(3 + u64::from(slot), LENGTH)).await;
+        }
+        self.confirm().await;
+        self.take_leave(2).await;
+        all
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_a_pruned_shadow_returns_although_an_old_minister_lists_none() {
+    let mut bench = Bench::new().await;
+    let all = bench.leave_with_three_shadows().await;
+    bench.prune(all[0].shadow, None).await;
+    bench.cluster.register(bench.object.inode.shadow(0), Registered::Unknown);
+    bench.shut_down(&[1]).await;
+    bench.launch(&[1]);
+    sleep(REST).await;
+    bench.start(2).await;
+    assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], Vec::new()));
+    bench.assert_kept(&all[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_first_learns_of_the_deleted_snapshots_that_make_room() {
+    let mut bench = Bench::new().await;
+    let all = bench.leave_with_three_shadows().await;
+    let (disk, pruned) = (bench.disk(2).clone(), data_path(bench.object.shadow(0)));
+    disk.set_capacity(Some(1 << 30));
+    disk.set_capacity(Some((1 << 30) - disk.usage().unwrap().available + 100_000));
+    for taken in &all[..2] {
+        bench.prune(taken.shadow, None).await;
+    }
+    // Shadows come last, so after more files than are compared at once.
+    bench.marks = vec![mark(1, 0)];
+    for _ in 0..120 {
+        bench.take_new_file();
+        bench.write(0, bytes(7, 4_096)).await;
+    }
+    bench.start(2).await;
+    assert!(!disk.exists(&pruned).unwrap());
+}
