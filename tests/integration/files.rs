@@ -31,6 +31,7 @@ const WITHOUT_FUSE: &str = r#"
         fails_with --no-mount "$top/deploy/local/up" --port $port
         [ ! -e .local ]; [ ! -e .cache/ministry/build ]
     fi
+    export MINISTRY_IDENTITY=$PWD/of-another-cluster
     ministryctl local up --no-mount --nodes 3 --port $port > summary
     eval "$(grep -o 'export .*' summary)"; eval "$(sed -n 's/^  try *//p' summary)"
 
@@ -117,9 +118,12 @@ fn a_copy_opens_no_file_to_further_users_and_does_not_copy_itself() {
         before=$(rights old); put new "$m/old"; get :/new old
         for old in old "$m/old"; do is "$(< "$old") $(rights "$old")" "new $before"; done
         put old :/plain; get :/old plain; is "$(stat -c %a plain "$m/plain" | xargs)" '600 600'
+        echo x > denied; setfacl -m u:9:- denied; put denied :/; is "$(stat -c %a "$m/denied")" 600
         mkdir -m 555 closed; mkdir -m 2770 team "$m/team"; setfacl -d -m g::-,o::-,u:9:rwx team "$m/team"
         put -r closed :/; put -r new closed :/team; get -r :/new :/closed team
         is "$(stat -c %a {.,"$m"}/team/{new,closed} | xargs)" '640 2550 640 2550'
+        head -c 2M /dev/urandom > twice; put twice :/
+        (ulimit -f 8192; show :/twice >> "$m/twice"); cat twice twice | cmp - "$m/twice"
         mkdir "$m/d"; fails_with overlap put -r "$m/d" :/d/inner
         fails_with 'target of this copy' put -r "${m%/*}" :/all"#;
     in_cluster(1, story);

@@ -91,7 +91,8 @@ fn explain(folder: &Path, role: Role, error: IdentityFileError) -> Failure {
     let text = match (&error, role) {
         (IdentityFileError::NotJoined { .. }, Role::Operator) => format!(
             "there are no operator credentials in {}: give their folder with --admin or \
-             MINISTRY_ADMIN, or create a cluster with `ministryctl network create`",
+             MINISTRY_ADMIN, which `ministryctl local up` prints for a cluster on this machine, \
+             or create a cluster with `ministryctl network create`",
             folder.text()
         ),
         (IdentityFileError::NotJoined { .. }, Role::Node) => {

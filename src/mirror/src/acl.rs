@@ -23,6 +23,12 @@ impl Acl {
         self.position(tag).map(|at| self.0[at].into())
     }
 
+    /// Returns the rights that it denies to nobody, apart from the owner.
+    pub fn common_rights(&self) -> u32 {
+        let entries = self.0.get(4..).unwrap_or_default().chunks_exact(8);
+        entries.filter(|entry| entry[0] != OWNER).fold(0o7, |all, entry| all & u32::from(entry[2]))
+    }
+
     /// Returns the permission bits that stand for it.
     pub fn mode(&self) -> u32 {
         let classes =

@@ -70,8 +70,9 @@ fn paint(bar: &ProgressBar, ended: &mpsc::Receiver<()>) {
         }
         let template = match bar.position() {
             0 => "{spinner} {elapsed} {wide_msg}",
-            _ => "{bar:10} {percent}%, {eta} left: {wide_msg}",
+            _ => "{bar:10} {percent}%, {prefix} left: {wide_msg}",
         };
+        bar.set_prefix(time_left(bar));
         bar.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
         if pause == QUIET {
             bar.set_draw_target(ProgressDrawTarget::stderr());
@@ -81,10 +82,17 @@ fn paint(bar: &ProgressBar, ended: &mpsc::Receiver<()>) {
     }
 }
 
+/// Goes by the mean rate. The bar's own estimate grows to weeks while the work pauses for a sync.
+fn time_left(bar: &ProgressBar) -> String {
+    let (done, total) = (bar.position().max(1), bar.length().unwrap_or(0));
+    let seconds = bar.elapsed().as_secs_f64() * total.saturating_sub(done) as f64 / done as f64;
+    format!("{:#}", HumanDuration(Duration::from_secs((seconds as u32).into())))
+}
+
 fn line(bar: &ProgressBar) -> String {
     match (100 * bar.position()).checked_div(bar.length().unwrap_or(0)) {
         Some(percent @ 1..) => {
-            format!("{percent}%, {:#} left: {}", HumanDuration(bar.eta()), bar.message())
+            format!("{percent}%, {} left: {}", time_left(bar), bar.message())
         }
         _ => bar.message(),
     }
@@ -93,6 +101,13 @@ fn line(bar: &ProgressBar) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_left_follows_the_mean_rate() {
+        let bar = ProgressBar::hidden().with_elapsed(Duration::from_secs(3600)).with_position(1);
+        bar.set_length(4);
+        assert_eq!(line(&bar), "25%, 3h left: ");
+    }
 
     #[test]
     fn the_time_left_is_shown_once_a_part_is_done() {

@@ -252,7 +252,7 @@ pub async fn attend<T>(
             progress.set(
                 done,
                 expected,
-                format!("{entries} entries; read {}", progress.bytes(read)),
+                format!("{}; read {}", counted(entries, "entry", "entries"), progress.bytes(read)),
             );
         }
     }

@@ -9,16 +9,15 @@ use crate::trees::{Setting, Tree};
 
 /// Returns the most that the default ACL of a directory gives a new object. It takes the place of the umask.
 pub(super) async fn default_mode(tree: &dyn Tree, directory: &Path) -> Result<Option<u32>> {
-    let mut found = tree.describe(directory).await.at(tree.name(), directory)?;
-    Ok(found.xattrs.remove(acl::DEFAULT).map(|value| Acl(value).mode()))
+    let found = tree.xattr(directory, acl::DEFAULT).await.at(tree.name(), directory)?;
+    Ok(found.map(|value| Acl(value).mode()))
 }
 
 /// Returns the mode of an object, for a copy without its ACL.
 pub(super) async fn plain_mode(tree: &dyn Tree, path: &Path) -> Result<u32> {
-    let original = tree.describe(path).await.at_live(tree.name(), path)?;
-    let mode = original.stat.mode & 0o777;
-    // With an ACL, the group bits are the most that any named user has. So the group gets no more than all others.
-    Ok(if original.xattrs.contains_key(ACL) { mode & (!0o070 | mode << 3) } else { mode })
+    let mut original = tree.describe(path).await.at_live(tree.name(), path)?;
+    let acl = original.xattrs.remove(ACL).map(Acl);
+    Ok(original.stat.mode & acl.map_or(0o777, |acl| 0o700 | (0o011 * acl.common_rights())))
 }
 
 /// Gives a private new file the owner, mode, ACL and user attributes of the file that it is to replace.

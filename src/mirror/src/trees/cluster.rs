@@ -453,6 +453,16 @@ impl Tree for ClusterTree {
         call(self.top.reveal(file, path, replaces))
     }
 
+    fn xattr<'a>(&'a self, path: &'a Path, name: &'static [u8]) -> Call<'a, Option<Vec<u8>>> {
+        let Top { client, caller, .. } = &self.top;
+        call(async move {
+            match client.getxattr(caller, self.top.inode(path).await?, name).await {
+                Err(FsError::NoAttribute) => Ok(None),
+                value => Ok(Some(value?.into())),
+            }
+        })
+    }
+
     fn access<'a>(&'a self, path: &'a Path, rights: u32) -> Call<'a, ()> {
         let Top { client, caller, .. } = &self.top;
         call(async move { client.access(caller, self.top.inode(path).await?, rights).await })

@@ -155,6 +155,11 @@ pub trait Tree: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Returns one extended attribute. The caller need not have the right to read the others.
+    fn xattr<'a>(&'a self, path: &'a Path, name: &'static [u8]) -> Call<'a, Option<Vec<u8>>> {
+        Box::pin(async move { Ok(self.describe(path).await?.xattrs.remove(name)) })
+    }
+
     /// Fails unless the caller has these rights, as `access` does.
     fn access<'a>(&'a self, _: &'a Path, _rights: u32) -> Call<'a, ()> {
         Box::pin(async { Ok(()) })

@@ -52,10 +52,11 @@ async fn write_out(clusters: &mut Clusters<'_>, given: &Path) -> Result<bool, Fa
     loop {
         let piece = client.read(&file, offset, PIECE_BYTES).await.map_err(at(given))?;
         let is_read = print_bytes(&piece)?;
-        if !is_read || piece.len() < PIECE_BYTES {
+        offset += piece.len() as u64;
+        // The output may be appended to this very file, which would then never end.
+        if !is_read || piece.len() < PIECE_BYTES || offset >= found.size {
             return Ok(is_read);
         }
-        offset += piece.len() as u64;
         progress.iter().for_each(|bar| bar.set(offset, found.size, bar.bytes(offset)));
     }
 }
