@@ -2,6 +2,8 @@
 # shellcheck shell=bash
 
 STATE_DEFAULT="${XDG_STATE_HOME:-${HOME:-/nonexistent}/.local/state}/ministry-local"
+# The state folder of a user has this file if `sudo` has created the cluster. Only then does `sudo` wipe it.
+SUDO_MARK="run/through-sudo"
 
 BEGAN_US="${EPOCHREALTIME/[.,]/}"
 
@@ -74,7 +76,7 @@ manages_clusters() {
 # Succeeds if the cluster is that of the user who has typed `sudo` before this script. One that root has, or that is to be in a
 # chosen place, stays root's.
 is_for_sudo_user() {
-    [[ -n "$MINISTRY_USER" && "${SUDO_COMMAND:-}" == *"${0##*/}"* && "$STATE" == "$STATE_DEFAULT" ]] \
+    [[ -n "$MINISTRY_USER" && " ${SUDO_COMMAND:-} " == *[\ /]"${0##*/} "* && "$STATE" == "$STATE_DEFAULT" ]] \
         && [[ -z "${MOUNT:-}" && ! -O "$STATE/settings" ]]
 }
 
@@ -85,5 +87,6 @@ build_programs() {
     BUILT="$MINISTRY_PROGRAMS/local"
     ministry_prepare_rocksdb
     ministry_build_programs "$BUILT" --config deploy/local/profile.toml || refuse "the build failed: see above"
+    ministry_keep_recent "$MINISTRY_PROGRAMS"
     say "built"
 }

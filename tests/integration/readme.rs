@@ -89,9 +89,12 @@ fn through_sudo_the_cluster_belongs_to_the_user() {
         user() { setpriv --reuid nobody --regid $(id -g nobody) --clear-groups "$@"; }
         sudo deploy/local/up --bin "$bin" --port $port --nodes 3
         user cp README.md ~/ministry
-        fails sudo deploy/local/down --wipe; sudo deploy/local/down
+        sudo deploy/local/down
         fails "$bin/ministryctl" local up
         fails findmnt ~/ministry; [ -z "$(find ~/.local ~/.cache -user root)" ]; [ ! -e ~/root ]
+        sudo deploy/local/down --wipe; [ ! -e ~/.local/state/ministry-local ]
+        user deploy/local/up --bin "$bin" --port $port --nodes 3
+        sudo deploy/local/down --wipe; findmnt ~/ministry; user deploy/local/down --wipe
 "#;
     run("", (story, ""), "", 3 * MINUTE);
 }

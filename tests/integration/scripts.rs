@@ -125,12 +125,27 @@ fn up_and_down_touch_neither_other_files_nor_the_mount_of_another_cluster() {
         up --nodes 3 --port $port
         other=(--state "$state.other")
         fails_with 'something else' up "${other[@]}" --nodes 3 --port $((port + 10))
-        up "${other[@]}" --nodes 3 --port $((port + 10)) --no-mount; down "${other[@]}" --wipe
+        mkdir -m 1777 "$state.other"; touch "$state.other/foreign"
+        up "${other[@]}" --nodes 3 --port $((port + 10)) --no-mount; down "${other[@]}"
+        [ "$(stat -c %a "$state.other"{,/admin,/client,/nodes/1} | xargs)" = '1777 700 700 700' ]
+        silent=$(pgrep -f "ministryctl mount $mount")
+        kill -STOP $silent; down "${other[@]}" --wipe; kill -CONT $silent
         findmnt "$mount"
         exec 3> "$mount/open"; fails_with 'run this again' down --wipe; echo kept >&3; exec 3>&-
         mv "$state"/{run,lost}; fails_with 'still uses' down --wipe; mv "$state"/{lost,run}
         down; rm "$state/created"; fails_with incomplete up; touch "$state/created"
         up; grep kept "$mount/open""#;
+    Place::new().story(story).ok();
+}
+
+#[test]
+fn a_cluster_comes_back_on_a_disk_that_another_program_has_filled() {
+    let story = r#"
+        mkdir "$state"; mount -t tmpfs -o size=3G none "$state"
+        up --nodes 3 --port $port; echo kept > "$mount/file"; down
+        mount -o remount,size=$(($(df --output=used "$state" | tail -n 1) + 100))k "$state"
+        fails cat /dev/zero > "$state/filler"
+        up; grep kept "$mount/file""#;
     Place::new().story(story).ok();
 }
 

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -33,6 +34,22 @@ fn is_alive(pid: Pid) -> bool {
     status.is_ok_and(|text| !(text.contains("\nState:\tZ") && text.contains("\nThreads:\t1\n")))
 }
 
+/// Returns whether a process was started with this path as an argument.
+fn has_argument(pid: Pid, path: &Path) -> bool {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    line.split(|byte| *byte == 0).map(|word| Path::new(OsStr::from_bytes(word))).any(|word| {
+        let has_its_name = word.is_absolute() && word.file_name() == path.file_name();
+        word == path || (has_its_name && word.canonicalize().is_ok_and(|real| real == path))
+    })
+}
+
+/// The same for any process.
+pub fn is_argument(path: &Path) -> bool {
+    let pid = |entry: fs::DirEntry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
+    let mut all = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(pid);
+    all.any(|pid| has_argument(pid, path))
+}
+
 impl Daemon {
     pub fn start(&self, command: &mut Command) -> anyhow::Result<()> {
         let log = File::options()
@@ -41,13 +58,24 @@ impl Daemon {
             .open(&self.log)
             .with_context(|| self.log.text())?;
         // Before the start, so that a full disk leaves no process that `down` cannot find.
-        fs::write(&self.pid_file, "\n").with_context(|| self.pid_file.text())?;
+        self.record(None)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).current_dir("/");
         // SAFETY: `setsid` may be called between fork and exec.
         unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
         let program = Path::new(command.get_program()).text();
         let pid = command.spawn().with_context(|| format!("cannot run {program}"))?.id();
-        fs::write(&self.pid_file, format!("{pid}\n")).with_context(|| self.pid_file.text())
+        self.record(Some(pid))
+    }
+
+    /// The file is never removed or emptied, so that it needs no new space at a start on a full disk.
+    fn record(&self, pid: Option<u32>) -> anyhow::Result<()> {
+        let line = pid.map(|pid| pid.to_string()).unwrap_or_default() + "\n";
+        let file = File::options().create(true).write(true).truncate(false).open(&self.pid_file);
+        file.and_then(|mut file| {
+            file.write_all(line.as_bytes())?;
+            file.set_len(line.len() as u64)
+        })
+        .with_context(|| self.pid_file.text())
     }
 
     fn last_pid(&self) -> Option<Pid> {
@@ -57,16 +85,7 @@ impl Daemon {
     }
 
     fn pid(&self) -> Option<Pid> {
-        let pid = self.last_pid()?;
-        let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-        let is_data = |word: &Path| {
-            let has_its_name = word.is_absolute() && word.file_name() == self.data.file_name();
-            word == self.data
-                || (has_its_name && word.canonicalize().is_ok_and(|real| real == self.data))
-        };
-        line.split(|byte| *byte == 0)
-            .any(|word| is_data(OsStr::from_bytes(word).as_ref()))
-            .then_some(pid)
+        self.last_pid().filter(|pid| has_argument(*pid, &self.data))
     }
 
     pub fn is_running(&self) -> bool {
@@ -94,7 +113,7 @@ impl Daemon {
                 sleep(PAUSE).await;
             }
             if !is_alive(pid) {
-                fs::remove_file(&self.pid_file).with_context(|| self.pid_file.text())?;
+                self.record(None)?;
                 return Ok(signal == Signal::KILL);
             }
         }

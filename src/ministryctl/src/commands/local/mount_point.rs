@@ -14,7 +14,7 @@ use ministry_types::text::PathText;
 use rustix::io::Errno;
 
 use super::state::State;
-use super::{Steps, find_program};
+use super::{Steps, daemon, find_program};
 
 /// A mount without its process fails at once. One that waits for its cluster does not answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,9 +43,10 @@ pub fn look(state: &State, path: &Path) -> anyhow::Result<Mounted> {
     let ours = Identity::load(&state.path("client"), Role::Client).map(|of| of.peer().cluster);
     Ok(match (answer.recv_timeout(ANSWER_TIMEOUT), ours) {
         (Ok(Err(Errno::NOTCONN | Errno::CONNABORTED)), _) => Mounted::Dead,
-        (Ok(Ok(id)), Ok(ours)) if !id.starts_with(&ours.to_string()) => Mounted::No,
-        (_, Ok(_)) => Mounted::Yes,
-        (_, Err(_)) => Mounted::No,
+        (Ok(Ok(id)), Ok(ours)) if id.starts_with(&ours.to_string()) => Mounted::Yes,
+        // It does not tell its cluster. So it is ours only if a process runs with our identity.
+        (Err(_) | Ok(Err(_)), Ok(_)) if daemon::is_argument(&state.path("client")) => Mounted::Yes,
+        _ => Mounted::No,
     })
 }
 

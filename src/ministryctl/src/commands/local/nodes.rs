@@ -1,5 +1,6 @@
 //! Creates, joins and starts the nodes of a local cluster, and its client.
 
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -65,7 +66,11 @@ impl Nodes<'_> {
         );
         // An interrupted attempt may have left some.
         state.remove(&PARTS)?;
-        fs::set_permissions(&state.folder, fs::Permissions::from_mode(0o700)).context(shown)?;
+        // A folder such as /tmp is for others too. The parts with keys and data are private by themselves.
+        let is_own = |name: OsString| name == "lock" || name == "settings" || name == "lost+found";
+        if fs::read_dir(&state.folder)?.flatten().all(|entry| is_own(entry.file_name())) {
+            fs::set_permissions(&state.folder, fs::Permissions::from_mode(0o700)).context(shown)?;
+        }
         fs::create_dir(state.path("nodes"))?;
         let mut create =
             self.ctl(&["network", "create", "--nodes", &self.settings.nodes.to_string()]);

@@ -35,9 +35,14 @@ pub struct State {
 /// Returns an absolute path without symbolic links. Its end need not exist, and a mount there is not accessed.
 pub fn resolve(path: &Path) -> anyhow::Result<PathBuf> {
     let path = std::path::absolute(path)?;
-    match (place::resolve(&path), path.parent().zip(path.file_name())) {
-        (Err(error), Some((parent, name))) if error.kind() == io::ErrorKind::NotFound => {
-            Ok(resolve(parent)?.join(name))
+    match (place::resolve(&path), path.parent()) {
+        (Err(error), Some(parent)) if error.kind() == io::ErrorKind::NotFound => {
+            let parent = resolve(parent)?;
+            Ok(match path.file_name() {
+                // Behind a `..`, names can exist again.
+                Some(name) => place::resolve(&parent.join(name)).unwrap_or(parent.join(name)),
+                None => parent.parent().unwrap_or(&parent).to_owned(),
+            })
         }
         (found, _) => {
             Ok(found.with_context(|| format!("cannot use {}", path.text()))?.components().collect())
@@ -125,5 +130,18 @@ impl State {
             true => "local down".to_owned(),
             false => format!("local down --state {}", quoted(&self.folder.text())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_can_lead_through_a_missing_folder() {
+        assert_eq!(
+            resolve("/proc/missing/../new/end".as_ref()).unwrap(),
+            Path::new("/proc/new/end")
+        );
     }
 }

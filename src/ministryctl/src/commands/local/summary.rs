@@ -45,11 +45,13 @@ fn page(out: &LocalClusterOut, state: &State, settings: &Settings, stop: String)
             "ministryctl put /etc/os-release :/ && ministryctl ls -l".to_owned(),
         ),
     };
+    // It would win, and lead the commands to another cluster.
+    let unset = super::variable("MINISTRY_IDENTITY").map_or("", |_| "; unset MINISTRY_IDENTITY");
     let last_page = settings.page_port(out.nodes);
     let mut rows = vec![
         (
             "in this shell",
-            format!("export PATH={}:\"$PATH\" MINISTRY_ADMIN={admin}", word(&settings.bin)),
+            format!("export PATH={}:\"$PATH\" MINISTRY_ADMIN={admin}{unset}", word(&settings.bin)),
         ),
         ("try", trial),
         ("status", "ministryctl status".to_owned()),
