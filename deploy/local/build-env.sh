@@ -73,24 +73,36 @@ ministry_locked() ( # command
     "$@" 8<&-
 )
 
-ministry_compile_rocksdb() { # folder
+# Marks a folder KIND-KEY of the cache as used, and removes those of its kind that no build has used for 30 days.
+ministry_keep_recent() { # folder
+    local name="${1##*/}" mark
+    ministry_as_user touch "$1.used" 2>/dev/null || return 0
+    find "${1%/*}" -maxdepth 1 -name "${name%%-*}-*.used" -mtime +30 -print0 | while IFS= read -r -d '' mark; do
+        rm -rf -- "${mark%.used}" "$mark"
+    done
+}
+
+ministry_compile_rocksdb() { # folder, option
     [[ -f "$1/librocksdb.a" ]] \
-        || ministry_as_user "$MINISTRY_ROOT/deploy/local/build-rocksdb" "$1" 2>&1 | ministry_progress
+        || ministry_as_user "$MINISTRY_ROOT/deploy/local/build-rocksdb" "$@" 2>&1 | ministry_progress
 }
 
 # Makes cargo link the kept archive of RocksDB, which is compiled first if need be.
-ministry_prepare_rocksdb() {
+# shellcheck disable=SC2120 # Most callers give no option.
+ministry_prepare_rocksdb() { # option of build-rocksdb
     local key folder
     [[ -z "${ROCKSDB_LIB_DIR:-}" ]] || return 0
     key="$(
         grep -A 1 -x 'name = "librocksdb-sys"' "$MINISTRY_ROOT/Cargo.lock"
         ${CXX:-clang++} --version | sed -n 1p
         ministry_cxx_flags
+        echo "$*"
         grep -v '^#' "$MINISTRY_ROOT/deploy/local/build-rocksdb"
     )"
     folder="$MINISTRY_CACHE/rocksdb-$(sha256sum <<<"$key" | cut -c 1-16)"
-    if [[ -f "$folder/librocksdb.a" ]] || ministry_locked ministry_compile_rocksdb "$folder"; then
+    if [[ -f "$folder/librocksdb.a" ]] || ministry_locked ministry_compile_rocksdb "$folder" "$@"; then
         export ROCKSDB_LIB_DIR="$folder" ROCKSDB_STATIC=1
+        ministry_keep_recent "$folder"
     else
         echo "RocksDB did not compile in combined units; cargo will compile it, which takes longer" >&2
     fi
