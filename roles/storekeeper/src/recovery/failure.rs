@@ -23,7 +23,7 @@ pub(super) enum Failure {
     /// A node differs from a majority in its data and its truncations, so it needs a whole new copy.
     #[error("node {} has other truncations than the majority", .0.node.short())]
     Outvoted(Victim),
-    /// The in-sync members differ in their data and their truncations, and no two agree.
+    /// The in-sync members differ in their data and their truncations, and must get the same ones first.
     #[error("the replicas have different truncations")]
     Unaligned,
     /// The reason.

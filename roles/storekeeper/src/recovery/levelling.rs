@@ -133,6 +133,7 @@ impl<'a> Levelling<'a> {
             refills += 1;
             match (Box::pin(self.refill(outvoted)).await, outvoted) {
                 (Ok(()), _) => {}
+                (Err(Failure::Unaligned), Some(_)) => Box::pin(self.align()).await?,
                 (Err(failure), Some(_)) => return Err(failure),
                 // The next attempt fails with the name of the node.
                 (Err(_), None) => refills = REFILLS_MAX,
@@ -434,13 +435,17 @@ impl<'a> Levelling<'a> {
     async fn has_lost_its_truncations(&self) -> Result<Option<Proof>, Failure> {
         let copies = self.copies();
         let mine = copies.survey(&[]).await?[0].1;
-        let is_new = matches!(mine, Replica::Usable { sequence: 0, has_data: true, .. });
-        if !is_new || mutant!("recovered-header-is-believed") {
+        let is_new = |copy| matches!(copy, Replica::Usable { sequence: 0, has_data: true, .. });
+        if !is_new(mine) || mutant!("recovered-header-is-believed") {
             return Ok(None);
         }
         let voters = self.voters.lock().clone();
-        let mut found = copies.survey(&voters).await?.into_iter();
-        Ok(found.find_map(|(_, other)| Proof::of_lost_header(self.object, mine, other)))
+        let found = copies.survey(&voters).await?;
+        // If another copy is like this one, the third may be the bad one, at which a read has made the first truncation.
+        if found[1..].iter().any(|(_, other)| is_new(*other)) {
+            return Ok(None);
+        }
+        Ok(found.into_iter().find_map(|(_, other)| Proof::of_lost_header(self.object, mine, other)))
     }
 
     async fn vote(

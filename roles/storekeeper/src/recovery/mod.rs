@@ -4,7 +4,7 @@
 //!  master_tasks ─┬─ takeover: this node has become master ─┬─ levelling: makes an object equal, for a purpose
 //!                │   └─ restart: after a loss of power ────┤   ├─ vote, majority: find the right blocks
 //!                └─ catch_up: a member is not in sync ─────┤   ├─ transfer: copies the blocks that differ
-//!  scrub: verifies all replicas from time to time ─────────┤   ├─ refill: replaces a whole object
+//!  scrub: verifies all replicas from time to time ─────────┤   ├─ refill, origins: replace a whole object
 //!  presence: finds objects that a member has lost ─────────┘   ├─ repair: replaces a damaged block
 //!                                                              ├─ pacing: lets clients go first
 //!                                                              └─ walk: chooses the regions
@@ -32,6 +32,7 @@ mod losses;
 mod majority;
 pub mod master_tasks;
 pub mod on_demand;
+mod origins;
 mod pacing;
 pub mod presence;
 mod purpose;

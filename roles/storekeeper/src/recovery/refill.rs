@@ -10,14 +10,14 @@
 //! Requests for the object wait meanwhile. If no copy is usable, they fail.
 
 use bytes::Bytes;
-use ministry_storage::{DAMAGED_DIGEST, HOLE_DIGEST};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::stores::Replica;
 use ministry_types::{NodeId, mutant};
 use ministry_wire::data::{DataAction, DataError, Mend};
 
-use super::copies::{Ballot, Copies};
+use super::copies::Copies;
 use super::failure::{Failure, Victim};
+use super::origins::{Origin, Origins};
 use super::stand_ins::{self, Offered};
 use super::vote::Findings;
 use super::{destruction, losses, review};
@@ -68,6 +68,11 @@ pub(super) async fn object(
         sources.iter().any(|(_, of)| matches!(of, Replica::Usable { has_data: true, .. }));
     let end = sources.iter().filter_map(|(_, replica)| length(*replica)).max().unwrap_or(0);
     let were_unaligned = sources.iter().any(|(_, replica)| replica.sequence() != newest);
+    let intact = found.iter().find(|(node, of)| is_outvoted(*node) && of.sequence().is_some());
+    // Only the newest copies are sources, and that may be the bad one alone.
+    if intact.is_some() && were_unaligned && sources.iter().all(|of| copies.is_in_sync(of.0)) {
+        return Err(Failure::Unaligned);
+    }
     sources.retain(|(_, replica)| replica.sequence() == newest);
     // After a loss of power, the master may lack what was not synced.
     let has_lost_writes = recovery.replication.view.map().verifier(pg) == copies.since;
@@ -94,7 +99,9 @@ pub(super) async fn object(
     let victims: Vec<Victim> = found.iter().filter_map(victim).collect();
     let mut findings = Findings::default();
     if !victims.is_empty() {
-        findings.copied = copy(copies, &sources, &victims).await?;
+        let longest = sources.iter().filter_map(|(_, replica)| length(*replica)).max();
+        let uncut = intact.and_then(|(_, replica)| length(*replica)).min(longest);
+        findings.copied = copy(copies, &sources, &victims, outvoted.zip(uncut)).await?;
         findings.repaired.extend(victims.iter().map(|victim| victim.node));
     }
     recovery.presence.clear(pg, copies.object.inode);
@@ -165,16 +172,18 @@ async fn without_a_usable_copy(
     copies.survey(&Vec::from_iter(found.iter().skip(1).map(|(node, _)| *node))).await
 }
 
-/// Gives each victim the first intact copy of each block. Returns the number of copied bytes.
+/// Gives each victim a copy of each block. `outvoted`: see [`Origins::gather`]. Returns the number of copied bytes.
 async fn copy(
     copies: Copies<'_>,
     sources: &[(NodeId, Replica)],
     victims: &[Victim],
+    outvoted: Option<(Victim, u64)>,
 ) -> Result<u64, Failure> {
     let Some(&(source, Replica::Usable { sequence, length, .. })) = sources.first() else {
         return Err(Failure::Unusable(victims[0].node, DataError::Damaged { block: 0 }));
     };
     let sources: Vec<NodeId> = sources.iter().map(|(node, _)| *node).collect();
+    let chosen = Origins::gather(copies, &sources, outvoted).await?;
     losses::announce(copies, &sources).await?;
     for victim @ Victim { node, is_damage, .. } in victims {
         tracing::warn!(inode = %copies.object.inode, at = node.short(), from = source.short(), is_damage,
@@ -189,7 +198,7 @@ async fn copy(
         };
         next = ballots.iter().filter_map(|ballot| ballot.next).min();
         let origins: Vec<Origin> =
-            (0..first.digests.len()).map(|at| origin(&ballots, at)).collect();
+            (0..first.digests.len()).map(|at| chosen.of(start / BLOCK, &ballots, at)).collect();
         let mut offset = start;
         for run in origins.chunk_by(|one, other| one == other) {
             let bytes = offset..offset + run.len() as u64 * BLOCK;
@@ -218,21 +227,4 @@ async fn copy(
         copies.mend(victim.node, Mend::Reinstate { sequence }).await?;
     }
     Ok(copied)
-}
-
-/// Where a block comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    Hole,
-    Node(NodeId),
-    /// All copies are damaged.
-    Nowhere,
-}
-
-fn origin(ballots: &[Ballot], at: usize) -> Origin {
-    match ballots.iter().find(|ballot| ballot.digests[at] != DAMAGED_DIGEST) {
-        Some(ballot) if ballot.digests[at] == HOLE_DIGEST => Origin::Hole,
-        Some(ballot) => Origin::Node(ballot.node),
-        None => Origin::Nowhere,
-    }
 }

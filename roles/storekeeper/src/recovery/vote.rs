@@ -204,6 +204,14 @@ impl Poll<'_> {
             && self.length(newest).is_some_and(|length| block >= length / BLOCK)
     }
 
+    /// After a restart, returns the place in this block at which another member has made the newest truncation, if only some
+    /// have. The bytes before it still get a vote.
+    fn cut_within(&self, block: u64) -> Option<u64> {
+        let newest = (0..self.ballots.len()).max_by_key(|at| self.sequence(*at))?;
+        let counts = self.voters == Voters::Restarted && newest != 0 && self.may_be_cut(block);
+        self.length(newest).filter(|length| counts && length / BLOCK == block)
+    }
+
     /// Returns whether clients are told that the writes before this master's time may be lost.
     fn may_lose_writes(&self) -> bool {
         self.copies.recovery.replication.view.map().verifier(self.copies.pg()) == self.copies.since
@@ -251,7 +259,10 @@ impl Poll<'_> {
         let winner = match verdict {
             Verdict::Won(winner) => winner,
             Verdict::Disputed if self.are_unaligned() => return Err(Failure::Unaligned),
-            Verdict::Disputed if self.may_be_cut(block) => return Ok(Vec::new()),
+            Verdict::Disputed if self.may_be_cut(block) => {
+                voted.disputed.extend(self.cut_within(block).map(|_| block));
+                return Ok(Vec::new());
+            }
             Verdict::Disputed => {
                 voted.disputed.push(block);
                 let bytes = Some(block * BLOCK..(block + 1) * BLOCK);
@@ -281,11 +292,15 @@ impl Poll<'_> {
             let is_behind = self.sequence(to).is_some()
                 && winners.iter().all(|at| self.sequence(*at) > self.sequence(to));
             let is_cut = is_ahead && self.may_be_cut(block);
+            if is_cut && !winners.contains(&to) && self.are_unaligned() {
+                // Most likely it is a good copy at which a read has made a due truncation.
+                return Err(Failure::Unaligned);
+            }
             // With other truncations, it would lose the new blocks again, or keep truncated ones.
             if (is_outvoted && is_alone || (is_cut || is_behind) && !winners.contains(&to))
                 && !mutant!("vote-ignores-truncations")
             {
-                let is_damage = self.voters != Voters::Restarted && !(is_outvoted && is_cut);
+                let is_damage = self.voters != Voters::Restarted;
                 let Some(proof) = self.proof(&winners) else { continue };
                 let node = self.ballots[to].node;
                 return Err(Failure::Outvoted(Victim { node, is_damage, proof }));
@@ -321,8 +336,11 @@ impl Poll<'_> {
     /// Gives the master the sectors of a block in which the others agree.
     async fn merge(&self, block: u64) -> Result<(), Failure> {
         let (digests, bytes) = (self.digests(block), block * BLOCK..(block + 1) * BLOCK);
-        let takes_part =
-            |at: &usize| digests[*at] != DAMAGED_DIGEST && self.sequence(*at) == self.sequence(0);
+        let cut = self.cut_within(block);
+        let takes_part = |at: &usize| {
+            digests[*at] != DAMAGED_DIGEST
+                && (cut.is_some() || self.sequence(*at) == self.sequence(0))
+        };
         let places: Vec<usize> = (0..digests.len()).filter(takes_part).collect();
         if places.len() < 3 || places[0] != 0 {
             return Ok(());
@@ -331,12 +349,19 @@ impl Poll<'_> {
         for at in &places {
             blocks.push(self.copies.fetch(self.ballots[*at].node, &bytes).await?);
         }
-        let merged = merge_sectors(&blocks[0], &blocks[1..], self.may_lose_writes());
+        let end = cut.map_or(BLOCK, |cut| cut - bytes.start) as usize;
+        let parts = Vec::from_iter(blocks.iter().map(|whole| &whole[..end]));
+        let mut merged =
+            merge_sectors(parts[0], &parts[1..], self.may_lose_writes() && cut.is_none());
+        merged.extend_from_slice(&blocks[0][end..]);
         if merged == blocks[0] {
             return Ok(());
         }
         self.copies.mend(self.copies.me(), Mend::Keep(bytes.clone())).await?;
-        let length = places.iter().filter_map(|at| self.length(*at)).max();
+        let length = match cut {
+            Some(_) => cut.max(self.length(0)),
+            None => places.iter().filter_map(|at| self.length(*at)).max(),
+        };
         self.copies.write(self.copies.me(), bytes.start, merged.into(), length).await
     }
 }

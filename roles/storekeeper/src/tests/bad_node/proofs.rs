@@ -229,3 +229,101 @@ async fn a_master_passes_no_old_header_on_to_a_new_disk() {
         assert!(bench.are_right()[1]);
     }
 }
+
+impl Bench {
+    /// Shortens the file, and reads its end. So only the master makes the truncation.
+    async fn cut_at_master(&self, sequence: u64, size: u64) {
+        let (client, inode, marks) =
+            (self.cluster.client(2), self.object.inode, [mark(sequence, size)]);
+        self.cluster.register(inode, Registered::Exists(marks.to_vec()));
+        client.read(inode, size - 1, 1, CHUNK, &marks, soon()).await.unwrap();
+    }
+
+    async fn scrub_at_master(&self) {
+        let master = self.cluster.map.borrow().pgs.groups[0].master;
+        self.scrub_at(self.members.iter().position(|id| *id == master).unwrap(), None).await;
+    }
+
+    fn expect_cut(&mut self, sequence: u64, size: u64) {
+        self.marks = vec![mark(sequence, size)];
+        self.bytes[size as usize..].fill(0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn truncations_during_a_scrub_do_not_give_a_good_master_the_blocks_of_a_bad_slave() {
+    for bad in 1..3 {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(bad).await;
+        bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(1)));
+        let size = |sequence| 500_000 - 100 * sequence;
+        let cuts = async {
+            for sequence in 2..=100 {
+                bench.cut_at_master(sequence, size(sequence)).await;
+            }
+        };
+        let scrub = async {
+            sleep(Duration::from_millis(20)).await;
+            bench.scrub(None).await
+        };
+        tokio::join!(scrub, cuts);
+        bench.expect_cut(100, size(100));
+        bench.scrub(None).await;
+        assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], vec![bad]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_truncation_that_only_some_have_made_before_a_restart_spreads_no_bad_block() {
+    let subsets: [&[usize]; 6] = [&[0], &[1], &[2], &[0, 1], &[0, 2], &[1, 2]];
+    for (bad, ahead) in (0..3).flat_map(|bad| subsets.map(|ahead| (bad, ahead))) {
+        let mut bench = Bench::new().await;
+        bench.write(600_000, bytes(3, 100)).await;
+        let store = &bench.cluster.stores[&bench.members[bad]];
+        store.write(bench.object, 0, &bytes(1, 9_000), None, &bench.marks).unwrap();
+        // The bad member has this block wrong, and the one before it.
+        bench.expect_cut(2, 5_000);
+        bench.log_marks();
+        for store in ahead.iter().map(|member| &bench.cluster.stores[&bench.members[*member]]) {
+            store.read(bench.object, 0, 1, &bench.marks).unwrap();
+        }
+        bench.members.clone().into_iter().for_each(|id| bench.cluster.kill(id));
+        bench.launch(&[0, 1, 2]);
+        sleep(REST).await;
+        bench.cluster.until_whole().await;
+        bench.scrub_at_master().await;
+        assert_eq!(bench.are_right(), [true; 3], "member {bad}, ahead: {ahead:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_truncation_at_a_bad_member_does_not_make_it_the_source_after_a_restart() {
+    let mut bench = Bench::new().await;
+    bench.take_new_file();
+    bench.marks.clear();
+    bench.write(0, bytes(1, LENGTH)).await;
+    sleep(REST).await;
+    bench.earlier[1] = bench.disk(1).copy();
+    bench.write(0, bytes(2, 9_000)).await;
+    sleep(REST).await;
+    bench.make_outdated(1).await;
+    bench.write(600_000, bytes(3, 100)).await;
+    bench.expect_cut(1, 500_000);
+    bench.log_marks();
+    bench.cluster.stores[&bench.members[1]].read(bench.object, 0, 1, &bench.marks).unwrap();
+    bench.members.clone().into_iter().for_each(|id| bench.cluster.kill(id));
+    bench.launch(&[0, 1, 2]);
+    sleep(REST).await;
+    bench.cluster.until_whole().await;
+    bench.scrub_at_master().await;
+    assert_eq!(bench.are_right(), [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refill_does_not_choose_between_two_copies_that_differ() {
+    let mut bench = Bench::new().await;
+    bench.make_outdated(0).await;
+    bench.lose_while_down(2).await;
+    bench.scrub_at_master().await;
+    assert!(bench.are_right()[1] && !bench.reads_wrongly().await);
+}
