@@ -145,11 +145,11 @@ impl Both<'_> {
     fn step(&mut self, step: &Step, ran: &mut Ran) -> Result<(), Unlike> {
         let before = step.watch.then(|| self.touched(step));
         let expected = self.reference.run(step);
-        if let (Call::CopyRange { from, .. }, Outcome::Failed(libc::EINVAL)) =
-            (&step.call, &expected)
+        if let Call::CopyRange { from, from_offset, to_offset, length, .. } = &step.call
+            && from_offset.abs_diff(*to_offset) < *length as u64
             && self.subject.mounts() > 1
         {
-            // The kernel would cut the range at an old size, so that it no longer overlaps itself.
+            // The kernel alone decides whether a copy within a file overlaps itself, by the size that it last saw.
             self.subject.handle_attributes(*from);
         }
         let found = self.subject.run(step);
