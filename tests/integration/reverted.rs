@@ -136,6 +136,11 @@ fn a_node_that_has_applied_entries_which_the_others_have_lost_is_refilled() {
     copy(&cluster.data(reverted).join("log"), &older);
     copy(&cluster.data(reverted).join("state"), &older.with_extension("state"));
     cluster.bring_back(reverted);
+    // Elections without it could give the holder a later term than the others reach, and its log would then win.
+    while cluster.president() == lagging {
+        cluster.stop_node(lagging);
+        cluster.bring_back(lagging);
+    }
     cluster.stop_node(lagging);
     sync_files(&cluster, "lost");
     cluster.stop_node(holder);

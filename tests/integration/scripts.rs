@@ -127,7 +127,7 @@ fn up_and_down_touch_neither_other_files_nor_the_mount_of_another_cluster() {
         fails_with 'something else' up "${other[@]}" --nodes 3 --port $((port + 10))
         mkdir -m 1777 "$state.other"; touch "$state.other/foreign"
         up "${other[@]}" --nodes 3 --port $((port + 10)) --no-mount; down "${other[@]}"
-        [ "$(stat -c %a "$state.other"{,/admin,/client,/nodes/1} | xargs)" = '1777 700 700 700' ]
+        [ "$(stat -c %a "$state.other"{,/admin/operator.key,/client,/nodes/1} | xargs)" = '1777 600 700 700' ]
         silent=$(pgrep -f "ministryctl mount $mount")
         kill -STOP $silent; down "${other[@]}" --wipe; kill -CONT $silent
         findmnt "$mount"
