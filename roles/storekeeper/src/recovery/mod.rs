@@ -10,6 +10,7 @@
 //!                                                              └─ walk: chooses the regions
 //!  destruction: the orders that need a proof
 //!  removals, sequences, stand_ins, agreement: look for that proof, and do without one otherwise
+//!  confirmation: asks a slave before blocks are saved for a snapshot
 //!  knowledge, review: find out where a member that has left may differ
 //!  records: finds out whose copy of some bytes counts
 //!  disputes, recount: refuse to read what differs without a majority
@@ -21,6 +22,7 @@
 
 pub mod agreement;
 pub mod catch_up;
+pub mod confirmation;
 pub mod copies;
 pub mod destruction;
 mod disputes;

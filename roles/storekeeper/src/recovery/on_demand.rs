@@ -95,16 +95,23 @@ pub async fn repair_block(
         return Err(refill(recovery, since, object));
     }
     // Members can leave while they are asked.
-    let is_whole =
-        || replication.view.map().pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
-    let was_whole = is_whole();
-    let is_list = matches!(request.action, DataAction::WriteList { .. });
+    let before = unreadable(recovery, request, damaged);
     match repair::block(Copies { recovery, since, object }, damaged, &request.truncates).await? {
         Repair::Done => Ok(()),
-        _ if (was_whole && is_whole()) || is_list => Err(DataError::Damaged { block: damaged }),
-        _ => Err(DataError::Waiting(format!(
-            "block {damaged} is damaged, and a member that is not in sync may have a good copy"
-        ))),
+        _ if matches!(before, DataError::Waiting(_)) => Err(before),
+        _ => Err(unreadable(recovery, request, damaged)),
+    }
+}
+
+/// Returns the error for a request that needs a block of which the in-sync members have no good copy.
+pub(super) fn unreadable(recovery: &Recovery, request: &DataRequest, block: u64) -> DataError {
+    let map = recovery.replication.view.map();
+    let is_whole = map.pgs.get(request.pg).is_none_or(PlacementGroup::is_whole);
+    match is_whole || matches!(request.action, DataAction::WriteList { .. }) {
+        true => DataError::Damaged { block },
+        false => DataError::Waiting(format!(
+            "block {block} is damaged, and a member that is not in sync may have a good copy"
+        )),
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! # Failure modes
 //!
-//! The change fails before it has any effect: on a full disk, or with [`DataError::Waiting`] if there is more to save than
-//! one attempt has time for. The next attempt goes on from there.
+//! The change fails before it has any effect: on a full disk, while the members differ in the old blocks, or with
+//! [`DataError::Waiting`] if there is more to save than one attempt has time for. The next attempt goes on from there.
 
 use std::ops::Range;
 
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::blocks::{BLOCK, Blocks, runs, whole};
 use super::saved::{Coverage, Key, Saved};
-use crate::recovery::{on_demand, presence};
+use crate::recovery::{confirmation, on_demand, presence};
 use crate::replication::forwarding::{Missing, Share};
 use crate::replication::range_locks::{Claim, Place};
 use crate::serve::changes::change_all;
@@ -114,10 +114,7 @@ impl Saver<'_> {
         self.live_sequence().await?;
         loop {
             at = self.saved.around(key, at).end;
-            let Some(start) = self.blocks.position(live, at).await?.1.filter(|next| *next < end)
-            else {
-                return Ok(());
-            };
+            let Some(start) = self.next_data(at..end).await? else { return Ok(()) };
             let step = start..end.min(start + REGION_BYTES);
             self.copy(live, shadow, std::slice::from_ref(&step), Coverage::Data).await?;
             self.saved.add(key, at..step.end);
@@ -128,6 +125,20 @@ impl Saver<'_> {
                 ));
             }
         }
+    }
+
+    /// Returns the first of these bytes at which any in-sync member may have live data.
+    async fn next_data(&self, bytes: Range<u64>) -> Result<Option<u64>, DataError> {
+        let Blocks { recovery, since, request } = self.blocks;
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let mine = self.blocks.position(request.object(), bytes.start).await?.1;
+        let theirs = match mine == Some(bytes.start) {
+            true => None,
+            false => confirmation::next_data(recovery, since, request, bytes.start).await?,
+        };
+        Ok(mine.into_iter().chain(theirs).min().filter(|next| *next < bytes.end))
     }
 
     /// Saves all blocks of these ranges.
@@ -171,22 +182,28 @@ impl Saver<'_> {
         presence::before_change(recovery, since, target, &members).await?;
         let bytes: u64 = ranges.iter().map(|bytes| bytes.end - bytes.start).sum();
         let _memory = self.saved.memory.acquire_many(bytes as u32).await;
-        let (mut extents, mut payload) = (Vec::new(), Vec::new());
+        let mut unsaved = Vec::new();
         for bytes in ranges {
             let present = self.blocks.read(target, bytes.clone(), &[shadow.own_mark()]).await?;
-            for lacking in runs(bytes.start, &present, true) {
-                let mut data = self.blocks.read(source, lacking.clone(), &[]).await?;
-                for (number, block) in (lacking.start / BLOCK..).zip(data.chunks_mut(BLOCK_BYTES)) {
-                    if coverage == Coverage::All && is_zero(block) {
-                        Placeholder::Zeros.fill(source.inode, number, block);
-                    }
+            unsaved.extend(runs(bytes.start, &present, true));
+        }
+        // The members have voted on a shadow before it is merged.
+        if source == request.object() {
+            Box::pin(confirmation::blocks(recovery, since, request, &unsaved)).await?;
+        }
+        let (mut extents, mut payload) = (Vec::new(), Vec::new());
+        for lacking in unsaved {
+            let mut data = self.blocks.read(source, lacking.clone(), &[]).await?;
+            for (number, block) in (lacking.start / BLOCK..).zip(data.chunks_mut(BLOCK_BYTES)) {
+                if coverage == Coverage::All && is_zero(block) {
+                    Placeholder::Zeros.fill(source.inode, number, block);
                 }
-                for run in runs(lacking.start, &data, false) {
-                    let part = &data
-                        [(run.start - lacking.start) as usize..(run.end - lacking.start) as usize];
-                    extents.push(Extent::new(run.start, part));
-                    payload.extend_from_slice(part);
-                }
+            }
+            for run in runs(lacking.start, &data, false) {
+                let part =
+                    &data[(run.start - lacking.start) as usize..(run.end - lacking.start) as usize];
+                extents.push(Extent::new(run.start, part));
+                payload.extend_from_slice(part);
             }
         }
         if extents.is_empty() {

@@ -341,3 +341,57 @@ async fn a_full_member_first_learns_of_the_deleted_snapshots_that_make_room() {
     bench.start(2).await;
     assert!(!disk.exists(&pruned).unwrap());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_keeps_the_bytes_of_the_majority() {
+    let masters = (0..3).flat_map(|change| [(0, change, false), (0, change, true)]);
+    for (bad, change, has_holes) in masters.chain([(1, 0, false), (2, 0, false)]) {
+        println!("member {bad}, change {change}, with holes: {has_holes}");
+        let mut bench = Bench::new().await;
+        if has_holes {
+            bench.take_new_file();
+            bench.bytes.fill(0);
+            bench.write(0, bytes(1, 4_096)).await;
+            sleep(REST).await;
+            bench.earlier[bad] = bench.disk(bad).copy();
+            bench.write(20_000, bytes(2, 9_000)).await;
+            sleep(REST).await;
+        }
+        bench.make_outdated(bad).await;
+        sleep(REST).await;
+        assert!(!bench.are_right()[bad]);
+        let taken = bench.take(0);
+        bench.log_marks();
+        let start = if has_holes { 4_096 } else { 0 };
+        match change {
+            0 => bench.write(start, bytes(3, 30_000)).await,
+            1 => {
+                bench.cut(start);
+                bench.confirm().await;
+            }
+            _ => {
+                let (offset, length, change) = (start as u64, 30_000, SpaceChange::Punch);
+                let punch =
+                    DataAction::Space { offset, length, change, chunk: 0, chunk_bytes: CHUNK };
+                bench.send(&bench.marks, punch).await;
+            }
+        }
+        bench.assert_kept(&taken).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_disputed_block_is_overwritten_while_a_snapshot_needs_it() {
+    for bad in 0..2 {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(bad).await;
+        let taken = bench.take(0);
+        bench.confirm().await;
+        bench.take_leave(2).await;
+        assert!(bench.write_unsynced(0, &bench.marks).await.is_err());
+        assert_eq!(bench.keeper(0).health().disputed, [bench.object.inode]);
+        bench.start(2).await;
+        bench.write(0, bytes(3, 20_000)).await;
+        bench.assert_kept(&taken).await;
+    }
+}

@@ -1,0 +1,108 @@
+//! Has a slave confirm the live blocks that the master is about to save for a snapshot.
+//!
+//! The change that follows replaces these blocks at all members, so the saved ones are their last copies. A vote needs the
+//! lock of the region, and the request has a part of that. So a difference is left to a [repair](super::scrub::repair), and
+//! the sender repeats its request.
+//!
+//! # Failure modes
+//!
+//! A master without slaves is believed.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use ministry_storage::{DAMAGED_DIGEST, Digest};
+use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::{Epoch, NodeId};
+use ministry_wire::data::{DataError, DataRequest};
+
+use super::copies::{Ballot, Copies};
+use super::failure::Failure;
+use super::majority::reads_same;
+use super::{Recovery, on_demand, recount, scrub};
+
+/// Ranges of one request that are compared at the same time.
+const RANGES_AT_ONCE: usize = 32;
+
+/// Fails if slaves have other bytes in one of these whole blocks, and none has those of the master.
+pub async fn blocks(
+    recovery: &Arc<Recovery>,
+    since: Epoch,
+    request: &DataRequest,
+    ranges: &[Range<u64>],
+) -> Result<(), DataError> {
+    let copies = Copies { recovery, since, object: request.object() };
+    let confirm = |bytes: Range<u64>| async move {
+        recount::before_read(recovery, copies.object, bytes.clone()).map_err(
+            |error| match error {
+                DataError::Damaged { block } => on_demand::unreadable(recovery, request, block),
+                error => error,
+            },
+        )?;
+        if is_contradicted(copies, &bytes).await? {
+            scrub::repair(recovery, copies.object, bytes);
+            let text = "the replicas differ, and are compared before they are saved for a snapshot";
+            return Err(DataError::Waiting(text.to_owned()));
+        }
+        Ok(())
+    };
+    stream::iter(ranges.to_vec()).map(confirm).buffer_unordered(RANGES_AT_ONCE).try_collect().await
+}
+
+/// Returns where data may begin next at any slave. The master can have holes in place of it.
+pub async fn next_data(
+    recovery: &Recovery,
+    since: Epoch,
+    request: &DataRequest,
+    offset: u64,
+) -> Result<Option<u64>, DataError> {
+    let (copies, bytes) = (Copies { recovery, since, object: request.object() }, offset..offset);
+    let slaves = recovery.replication.view.in_sync_slaves(request.pg, since);
+    let ballots = try_join_all(slaves.iter().map(|node| ballot(copies, *node, &bytes))).await?;
+    Ok(ballots.iter().filter_map(|ballot| ballot.next).min())
+}
+
+/// Asks one slave after the other, until each block is confirmed.
+async fn is_contradicted(copies: Copies<'_>, bytes: &Range<u64>) -> Result<bool, DataError> {
+    let view = &copies.recovery.replication.view;
+    let mut slaves = view.in_sync_slaves(copies.pg(), copies.since).into_iter();
+    let Some(first) = slaves.next() else { return Ok(false) };
+    let (mine, theirs) =
+        tokio::try_join!(ballot(copies, copies.me(), bytes), ballot(copies, first, bytes))?;
+    let (mine, mut others) = (mine.digests, vec![theirs]);
+    let agrees = |others: &[Ballot], at: usize| {
+        others.iter().any(|other| reads_same(other.digests[at], mine[at]))
+    };
+    while !(0..mine.len()).all(|at| agrees(&others, at))
+        && let Some(node) = slaves.next()
+    {
+        others.push(ballot(copies, node, bytes).await?);
+    }
+    // A damaged copy has no vote. That of the master is repaired when it is read.
+    let is_intact = |digest: Digest| digest != DAMAGED_DIGEST;
+    Ok((0..mine.len()).any(|at| {
+        is_intact(mine[at])
+            && others.iter().any(|other| is_intact(other.digests[at]))
+            && !agrees(&others, at)
+    }))
+}
+
+/// Fails if the node leaves. If it cannot use the object, all its blocks count as damaged.
+async fn ballot(copies: Copies<'_>, node: NodeId, bytes: &Range<u64>) -> Result<Ballot, DataError> {
+    match copies.ballots(&[node], bytes).await {
+        Ok(mut ballots) => ballots
+            .pop()
+            .ok_or_else(|| DataError::Waiting(format!("node {} has left", node.short()))),
+        Err(Failure::Unusable(..) | Failure::Removed) => {
+            let digests = vec![DAMAGED_DIGEST; (bytes.end - bytes.start) as usize / BLOCK_BYTES];
+            Ok(Ballot { node, digests, tied: Default::default(), next: None })
+        }
+        Err(Failure::Replaced) => {
+            let view = &copies.recovery.replication.view;
+            Err(DataError::WrongEpoch { current: view.standing(copies.pg()).epoch })
+        }
+        Err(failure) => Err(DataError::Waiting(failure.to_string())),
+    }
+}
