@@ -285,7 +285,8 @@ impl Stage<'_> {
             trace::note(format_args!("then {step:?}"));
             let (was_whole, before) = (is_whole(self.run), self.cuts());
             self.step(*step)?;
-            if plan.is_silent() && matches!(step, Step::Work(_)) {
+            // A crash soon after a write or a copy takes that member's vote away. The limits say so.
+            if plan.is_silent() && matches!(step, Step::Work(_) | Step::Move) {
                 let cut = &self.cuts() - &before;
                 missed_cuts.extend(cut.iter().filter(|_| !was_whole).map(|(file, _)| *file));
                 self.pass(SETTLED)?;
