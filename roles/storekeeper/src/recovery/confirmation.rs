@@ -6,7 +6,7 @@
 //!
 //! # Failure modes
 //!
-//! A master without slaves is believed.
+//! A master without slaves is believed. So is any master in the blocks of a change that is not complete, as in a takeover.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,17 +14,20 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use ministry_storage::{DAMAGED_DIGEST, Digest};
-use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
 use ministry_types::{Epoch, NodeId};
-use ministry_wire::data::{DataError, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataRequest};
 
 use super::copies::{Ballot, Copies};
 use super::failure::Failure;
 use super::majority::reads_same;
+use super::walk::span;
 use super::{Recovery, on_demand, recount, scrub};
 
 /// Ranges of one request that are compared at the same time.
 const RANGES_AT_ONCE: usize = 32;
+/// Bytes that are repaired behind a difference. Each further one would cost the sender another attempt.
+const REPAIRED_AHEAD: u64 = 64 << 20;
 
 /// Fails if slaves have other bytes in one of these whole blocks, and none has those of the master.
 pub async fn blocks(
@@ -34,21 +37,24 @@ pub async fn blocks(
     ranges: &[Range<u64>],
 ) -> Result<(), DataError> {
     let copies = Copies { recovery, since, object: request.object() };
-    let confirm = |bytes: Range<u64>| async move {
-        recount::before_read(recovery, copies.object, bytes.clone()).map_err(
-            |error| match error {
-                DataError::Damaged { block } => on_demand::unreadable(recovery, request, block),
-                error => error,
-            },
-        )?;
-        if is_contradicted(copies, &bytes).await? {
-            scrub::repair(recovery, copies.object, bytes);
-            let text = "the replicas differ, and are compared before they are saved for a snapshot";
-            return Err(DataError::Waiting(text.to_owned()));
-        }
-        Ok(())
+    let refusal = |error| match (error, &request.action) {
+        // A minister would hold back the other files of the group while it waits.
+        (error, DataAction::Truncate { .. } | DataAction::Snapshot(_)) => error,
+        (DataError::Damaged { block }, _) => on_demand::unreadable(recovery, request, block),
+        (error, _) => error,
     };
-    stream::iter(ranges.to_vec()).map(confirm).buffer_unordered(RANGES_AT_ONCE).try_collect().await
+    for bytes in ranges {
+        recount::before_read(recovery, copies.object, bytes.clone()).map_err(refusal)?;
+    }
+    let compare = |bytes: Range<u64>| async move {
+        is_contradicted(copies, &bytes).await.map(|differs| differs.then_some(bytes))
+    };
+    let compared = stream::iter(ranges.to_vec()).map(compare).buffered(RANGES_AT_ONCE);
+    let found: Vec<Option<Range<u64>>> = compared.try_collect().await?;
+    let Some(Range { start, end }) = found.into_iter().fold(None, span) else { return Ok(()) };
+    scrub::repair(recovery, copies.object, start..(end + REPAIRED_AHEAD).min(FILE_BYTES_MAX));
+    let text = "the replicas differ, and are compared before they are saved for a snapshot";
+    Err(DataError::Waiting(text.to_owned()))
 }
 
 /// Returns where data may begin next at any slave. The master can have holes in place of it.
@@ -82,8 +88,14 @@ async fn is_contradicted(copies: Copies<'_>, bytes: &Range<u64>) -> Result<bool,
     }
     // A damaged copy has no vote. That of the master is repaired when it is read.
     let is_intact = |digest: Digest| digest != DAMAGED_DIGEST;
+    let unfinished = copies.recovery.replication.changes.given_up_of(copies.object);
+    let is_settled = |at: usize| {
+        let start = bytes.start + (at * BLOCK_BYTES) as u64;
+        !unfinished.iter().any(|of| of.start < start + BLOCK_BYTES as u64 && start < of.end)
+    };
     Ok((0..mine.len()).any(|at| {
-        is_intact(mine[at])
+        is_settled(at)
+            && is_intact(mine[at])
             && others.iter().any(|other| is_intact(other.digests[at]))
             && !agrees(&others, at)
     }))

@@ -57,6 +57,10 @@ impl Disputes {
         }
     }
 
+    pub fn contains(&self, object: ObjectId) -> bool {
+        self.0.lock().contains_key(&object)
+    }
+
     /// Returns the disputed bytes of an object if they overlap `read`, and whether they were compared a moment ago.
     pub(super) fn find(
         &self,

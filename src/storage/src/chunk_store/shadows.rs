@@ -133,7 +133,8 @@ impl ChunkStore {
                 let due = files.truncate_sequence() + 1..of.sequence;
                 marks.iter().any(|mark| due.contains(&mark.sequence))
             };
-            if shadow.is_none_or(is_earlier) || files.reaches_beyond(cut.size)? {
+            // Also if this copy has nothing to cut. Others may, and the master saves only for a cut that is due here.
+            if shadow.is_none_or(is_earlier) || cut.shadow().is_none() {
                 return Ok((state, cut.size));
             }
         }

@@ -144,10 +144,13 @@ impl Saver<'_> {
     /// Saves all blocks of these ranges.
     async fn save_all(&self, shadow: Shadow, ranges: Vec<Range<u64>>) -> Result<(), DataError> {
         let (key, live) = (self.key(shadow, Coverage::All), self.blocks.request.object());
+        // A disputed block must not fail a write that leaves it alone.
+        let may_save_ahead = !self.blocks.recovery.disputes.contains(live);
         let unsaved = |bytes: Range<u64>| {
             let bytes = whole(bytes.start..bytes.end.min(shadow.end));
             let before = self.saved.around(key, bytes.start);
-            let ahead = Some(before.end - before.start).filter(|run| *run >= SEQUENTIAL_BYTES);
+            let ahead = Some(before.end - before.start)
+                .filter(|run| *run >= SEQUENTIAL_BYTES && may_save_ahead);
             let reach = (before.end + ahead.unwrap_or(0).min(REGION_BYTES)).min(shadow.end);
             (before.end < bytes.end).then(|| whole(before.end..bytes.end.max(reach)))
         };

@@ -367,6 +367,8 @@ async fn a_snapshot_keeps_the_bytes_of_the_majority() {
             0 => bench.write(start, bytes(3, 30_000)).await,
             1 => {
                 bench.cut(start);
+                // A master that has nothing to cut must not take the truncation for done.
+                bench.reads_wrongly().await;
                 bench.confirm().await;
             }
             _ => {
@@ -394,4 +396,35 @@ async fn no_disputed_block_is_overwritten_while_a_snapshot_needs_it() {
         bench.write(0, bytes(3, 20_000)).await;
         bench.assert_kept(&taken).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dispute_stops_no_sequential_write_before_it() {
+    let mut bench = Bench::new().await;
+    bench.earlier[0] = bench.disk(0).copy();
+    bench.write(40 * 4_096, bytes(3, 4_096)).await;
+    sleep(REST).await;
+    bench.make_outdated(0).await;
+    let taken = bench.take(0);
+    bench.confirm().await;
+    bench.take_leave(2).await;
+    for part in 0..5 {
+        bench.write(part * 8 * 4_096, bytes(4, 8 * 4_096)).await;
+    }
+    assert_eq!(bench.keeper(0).health().disputed, [bench.object.inode]);
+    bench.start(2).await;
+    sleep(REST).await;
+    bench.assert_kept(&taken).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_difference_in_saved_blocks_has_the_following_ones_repaired() {
+    let mut bench = Bench::new().await;
+    bench.write(1 << 20, bytes(3, 4_096)).await;
+    sleep(REST).await;
+    bench.make_outdated(0).await;
+    bench.take(0);
+    bench.write(0, bytes(4, 4_096)).await;
+    sleep(REST).await;
+    assert_eq!(bench.are_right(), [true; 3]);
 }
