@@ -1,8 +1,8 @@
-//! Has a slave confirm the live blocks that the master is about to save for a snapshot.
+//! Has a slave confirm blocks of the master, before these replace the copies of all members.
 //!
-//! The change that follows replaces these blocks at all members, so the saved ones are their last copies. A vote needs the
-//! lock of the region, and the request has a part of that. So a difference is left to a [repair](super::scrub::repair), and
-//! the sender repeats its request.
+//! That happens when blocks are saved for a snapshot and then overwritten, and when a change that was given up is levelled.
+//! A vote needs the lock of the region, and the request has a part of that. So a difference is left to a
+//! [repair](super::scrub::repair), and the sender repeats its request.
 //!
 //! # Failure modes
 //!
@@ -15,15 +15,16 @@ use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use ministry_storage::{DAMAGED_DIGEST, Digest};
 use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
-use ministry_types::{Epoch, NodeId};
+use ministry_types::{Epoch, NodeId, ObjectId};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
 
 use super::copies::{Ballot, Copies};
 use super::failure::Failure;
 use super::majority::reads_same;
-use super::walk::span;
+use super::walk::{region_end, span};
 use super::{Recovery, on_demand, recount, scrub};
 
+const BLOCK: u64 = BLOCK_BYTES as u64;
 /// Ranges of one request that are compared at the same time.
 const RANGES_AT_ONCE: usize = 32;
 /// Bytes that are repaired behind a difference. Each further one would cost the sender another attempt.
@@ -34,9 +35,10 @@ pub async fn blocks(
     recovery: &Arc<Recovery>,
     since: Epoch,
     request: &DataRequest,
+    object: ObjectId,
     ranges: &[Range<u64>],
 ) -> Result<(), DataError> {
-    let copies = Copies { recovery, since, object: request.object() };
+    let copies = Copies { recovery, since, object };
     let refusal = |error| match (error, &request.action) {
         // A minister would hold back the other files of the group while it waits.
         (error, DataAction::Truncate { .. } | DataAction::Snapshot(_)) => error,
@@ -53,8 +55,24 @@ pub async fn blocks(
     let found: Vec<Option<Range<u64>>> = compared.try_collect().await?;
     let Some(Range { start, end }) = found.into_iter().fold(None, span) else { return Ok(()) };
     scrub::repair(recovery, copies.object, start..(end + REPAIRED_AHEAD).min(FILE_BYTES_MAX));
-    let text = "the replicas differ, and are compared before they are saved for a snapshot";
-    Err(DataError::Waiting(text.to_owned()))
+    Err(DataError::Waiting("the replicas differ, and are being compared".to_owned()))
+}
+
+/// Returns whether the master's bytes may be copied to the members, in the range of an allocation that has failed. It has
+/// changed no byte, so a difference there is damage.
+pub async fn allocation(
+    recovery: &Arc<Recovery>,
+    since: Epoch,
+    request: &DataRequest,
+    bytes: Range<u64>,
+) -> bool {
+    let (mut start, end) = (bytes.start / BLOCK * BLOCK, bytes.end.next_multiple_of(BLOCK));
+    let mut regions = Vec::new();
+    while start < end {
+        regions.push(start..region_end(start).min(end));
+        start = region_end(start);
+    }
+    blocks(recovery, since, request, request.object(), &regions).await.is_ok()
 }
 
 /// Returns where data may begin next at any slave. The master can have holes in place of it.
@@ -90,8 +108,8 @@ async fn is_contradicted(copies: Copies<'_>, bytes: &Range<u64>) -> Result<bool,
     let is_intact = |digest: Digest| digest != DAMAGED_DIGEST;
     let unfinished = copies.recovery.replication.changes.given_up_of(copies.object);
     let is_settled = |at: usize| {
-        let start = bytes.start + (at * BLOCK_BYTES) as u64;
-        !unfinished.iter().any(|of| of.start < start + BLOCK_BYTES as u64 && start < of.end)
+        let start = bytes.start + at as u64 * BLOCK;
+        !unfinished.iter().any(|of| of.start < start + BLOCK && start < of.end)
     };
     Ok((0..mine.len()).any(|at| {
         is_settled(at)

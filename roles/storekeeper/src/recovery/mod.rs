@@ -10,7 +10,7 @@
 //!                                                              └─ walk: chooses the regions
 //!  destruction: the orders that need a proof
 //!  removals, sequences, stand_ins, agreement: look for that proof, and do without one otherwise
-//!  confirmation: asks a slave before blocks are saved for a snapshot
+//!  confirmation: asks a slave before the master's blocks replace all others
 //!  knowledge, review: find out where a member that has left may differ
 //!  records: finds out whose copy of some bytes counts
 //!  disputes, recount: refuse to read what differs without a majority

@@ -5,8 +5,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
+use ministry_types::shadows::Shadow;
 use ministry_types::{Epoch, ObjectId};
 use ministry_wire::data::{DataAction, DataError, DataRequest, Extent};
 use parking_lot::Mutex;
@@ -96,7 +98,15 @@ pub async fn repair_block(
     }
     // Members can leave while they are asked.
     let before = unreadable(recovery, request, damaged);
-    match repair::block(Copies { recovery, since, object }, damaged, &request.truncates).await? {
+    // The master may have yet to save what a truncation removes.
+    let mut marks = &request.truncates[..];
+    if Shadow::current(marks).is_some() {
+        let made = replication.local.examine(object).await?.sequence().unwrap_or(0);
+        if cut_due(made, marks).is_some_and(|cut| cut.shadow().is_none()) {
+            marks = &[];
+        }
+    }
+    match repair::block(Copies { recovery, since, object }, damaged, marks).await? {
         Repair::Done => Ok(()),
         _ if matches!(before, DataError::Waiting(_)) => Err(before),
         _ => Err(unreadable(recovery, request, damaged)),

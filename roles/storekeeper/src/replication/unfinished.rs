@@ -514,6 +514,14 @@ impl Ordered {
         self.number
     }
 
+    /// Takes the bytes out of the record of a change that has replaced none.
+    pub fn keep_only_truncations(&self) {
+        let mut inner = self.changes.lock();
+        for entry in inner.ordered.get_mut(&(self.pg, self.number)).into_iter().flatten() {
+            (entry.start, entry.end) = (0, 0);
+        }
+    }
+
     /// Every in-sync member has the change, or no member has it. `is_missed`: members that are not in
     /// sync under `standing` may lack it.
     pub fn complete(self, is_missed: bool, standing: Standing) {

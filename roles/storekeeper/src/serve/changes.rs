@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use ministry_types::{Epoch, NodeId, mutant};
-use ministry_wire::data::{DataError, DataOutcome, DataRequest};
+use ministry_types::{Epoch, NodeId, SpaceChange, mutant};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 
-use crate::recovery::{Recovery, on_demand};
+use crate::recovery::{Recovery, confirmation, on_demand};
 use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, Missing, Share, forward};
 use crate::replication::syncs::{asks_for_sync, change_and_sync};
-use crate::replication::unfinished::record_of;
+use crate::replication::unfinished::{Ordered, record_of};
 
 /// Applies a change here, and remembers it. Also returns whether it is synced.
 pub(super) async fn change_here(
@@ -55,8 +55,7 @@ pub(super) async fn change_all(
     for share in shares.iter().filter(|share| share.is_full() && !payload.is_empty()) {
         let answer = Box::pin(send(share)).await;
         if answer == Err(DataError::NoSpace) {
-            drop(change);
-            groups.wake();
+            give_up(recovery, request, since, change).await;
             return Err(DataError::NoSpace);
         }
         early.insert(share.node(), answer);
@@ -70,8 +69,7 @@ pub(super) async fn change_all(
         let lacking = shares.iter().zip(&there).filter(|(_, there)| matches!(there, Ok(None)));
         for (share, _) in lacking {
             if let Err(error) = groups.refused(request.object(), share.node(), since).await {
-                drop(change);
-                groups.wake();
+                give_up(recovery, request, since, change).await;
                 return Err(error);
             }
         }
@@ -94,8 +92,7 @@ pub(super) async fn change_all(
         let have: Vec<NodeId> = have.map(|(share, _)| share.node()).collect();
         change.complete(groups.is_missed(request.pg, &have), view.standing(request.pg));
     } else {
-        drop(change);
-        groups.wake();
+        give_up(recovery, request, since, change).await;
     }
     if let Err(DataError::Damaged { block }) = here {
         // The change covers a part of the block.
@@ -123,6 +120,18 @@ pub(super) async fn change_all(
     let are_synced = is_synced && must_sync.is_some_and(|members| members.iter().all(has_synced));
     let are_synced = are_synced || (is_synced && mutant!("slave-need-not-sync-a-write"));
     Ok(if are_synced { DataOutcome::Synced } else { outcome })
+}
+
+/// Leaves a change that not all members have to the levelling, which gives them the master's bytes of its range.
+async fn give_up(recovery: &Arc<Recovery>, request: &DataRequest, since: Epoch, change: Ordered) {
+    if let DataAction::Space { offset, length, change: SpaceChange::Allocate, .. } = request.action
+        && !Box::pin(confirmation::allocation(recovery, since, request, offset..offset + length))
+            .await
+    {
+        change.keep_only_truncations();
+    }
+    drop(change);
+    recovery.replication.groups.wake();
 }
 
 /// A damaged block is repaired, so the sender must repeat a change of a part of it.

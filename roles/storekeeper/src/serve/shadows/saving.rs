@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures::future::try_join;
 use ministry_storage::chunk_store::{Placeholder, REGION_BYTES, is_zero};
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
@@ -100,7 +101,13 @@ impl Saver<'_> {
             return Ok(());
         };
         let action = DataAction::Truncate { chunk, chunk_bytes };
-        self.change(self.blocks.request.object(), marks, action, Bytes::new()).await
+        match self.change(self.blocks.request.object(), marks, action, Bytes::new()).await {
+            // That does not hold for the request, whose later cuts may still need saving.
+            Err(DataError::StaleTruncate { .. }) => {
+                Err(DataError::Waiting("the master has caught up with a truncation".to_owned()))
+            }
+            done => done,
+        }
     }
 
     fn key(&self, shadow: Shadow, coverage: Coverage) -> Key {
@@ -192,7 +199,9 @@ impl Saver<'_> {
         }
         // The members have voted on a shadow before it is merged.
         if source == request.object() {
-            Box::pin(confirmation::blocks(recovery, since, request, &unsaved)).await?;
+            // The shadow too: if this change is given up, the members get the master's blocks of it.
+            let confirm = |object| confirmation::blocks(recovery, since, request, object, &unsaved);
+            Box::pin(try_join(confirm(source), confirm(target))).await?;
         }
         let (mut extents, mut payload) = (Vec::new(), Vec::new());
         for lacking in unsaved {

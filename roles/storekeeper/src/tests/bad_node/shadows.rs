@@ -327,8 +327,7 @@ async fn a_full_member_first_learns_of_the_deleted_snapshots_that_make_room() {
     let mut bench = Bench::new().await;
     let all = bench.leave_with_three_shadows().await;
     let (disk, pruned) = (bench.disk(2).clone(), data_path(bench.object.shadow(0)));
-    disk.set_capacity(Some(1 << 30));
-    disk.set_capacity(Some((1 << 30) - disk.usage().unwrap().available + 100_000));
+    bench.fill_disk(2, 100_000);
     for taken in &all[..2] {
         bench.prune(taken.shadow, None).await;
     }
@@ -427,4 +426,84 @@ async fn a_difference_in_saved_blocks_has_the_following_ones_repaired() {
     bench.write(0, bytes(4, 4_096)).await;
     sleep(REST).await;
     assert_eq!(bench.are_right(), [true; 3]);
+}
+
+impl Bench {
+    /// Leaves a member room for so many bytes.
+    fn fill_disk(&self, member: usize, room: u64) {
+        let disk = self.disk(member);
+        disk.set_capacity(Some(1 << 30));
+        disk.set_capacity(Some((1 << 30) - disk.usage().unwrap().available + room));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_master_with_an_old_shadow_clears_no_saved_block() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take(0);
+    bench.write(0, bytes(3, 4_096)).await;
+    sleep(REST).await;
+    let earlier = bench.disk(0).copy();
+    bench.write(16_384, bytes(4, 40_960)).await;
+    bench.take_leave(0).await;
+    let stem = data_path(bench.object.shadow(0)).replace(".data", ".");
+    bench.disk(0).put_back(&earlier, |path| path.starts_with(&stem));
+    bench.start(0).await;
+    sleep(REST).await;
+    bench.fill_disk(0, 8_192);
+    assert!(bench.write_unsynced(16_384, &bench.marks).await.is_err());
+    sleep(REST).await;
+    bench.disk(0).set_capacity(None);
+    bench.scrub(None).await;
+    bench.assert_kept(&taken).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_allocation_that_fails_spreads_no_old_block() {
+    for full in 0..2 {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(0).await;
+        sleep(REST).await;
+        bench.fill_disk(full, 100_000);
+        let (offset, length, change) = (0, 2 << 20, SpaceChange::Allocate);
+        let action = DataAction::Space { offset, length, change, chunk: 0, chunk_bytes: CHUNK };
+        let ObjectId { inode, shard } = bench.object;
+        let question = DataQuestion { shard, inode, truncates: bench.marks.clone(), action };
+        let sender = bench.cluster.router(Subject::Node(NodeId([9; 32])));
+        assert!(sender.ask(&question, &Bytes::new(), soon()).await.is_err());
+        sleep(REST).await;
+        bench.disk(full).set_capacity(None);
+        bench.scrub(None).await;
+        assert_eq!(bench.are_right(), [true; 3], "member {full} is full");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_repairs_a_block_without_the_cut_that_is_not_saved_yet() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take(0);
+    bench.confirm().await;
+    bench.take_leave(2).await;
+    bench.cut(5_000);
+    assert!(bench.disk(0).damage(&data_path(bench.object), 4_200, 1));
+    bench.assert_read().await;
+    bench.assert_kept(&taken).await;
+    bench.confirm().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_that_repeats_an_earlier_cut_still_saves_for_the_last_one() {
+    let mut bench = Bench::new().await;
+    bench.earlier[0] = bench.disk(0).copy();
+    bench.take(0);
+    bench.cut(LENGTH - 100);
+    let taken = bench.take(1);
+    bench.send(&bench.marks, DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK }).await;
+    sleep(REST).await;
+    bench.make_outdated(0).await;
+    bench.cut(5_000);
+    bench.confirm().await;
+    sleep(REST).await;
+    bench.scrub(None).await;
+    bench.assert_kept(&taken).await;
 }
