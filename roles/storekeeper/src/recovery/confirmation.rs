@@ -30,6 +30,26 @@ const RANGES_AT_ONCE: usize = 32;
 /// Bytes that are repaired behind a difference. Each further one would cost the sender another attempt.
 const REPAIRED_AHEAD: u64 = 64 << 20;
 
+/// Fails if the members are known to differ in these bytes. A dispute also covers the blocks between those that differ, so it
+/// does not tell which of them a shadow has.
+pub fn undisputed(
+    recovery: &Arc<Recovery>,
+    request: &DataRequest,
+    object: ObjectId,
+    ranges: &[Range<u64>],
+) -> Result<(), DataError> {
+    let refusal = |error| match (error, &request.action) {
+        // A minister would hold back the other files of the group while it waits.
+        (error, DataAction::Truncate { .. } | DataAction::Snapshot(_)) => error,
+        (DataError::Damaged { block }, _) => on_demand::unreadable(recovery, request, block),
+        (error, _) => error,
+    };
+    for bytes in ranges {
+        recount::before_read(recovery, object, bytes.clone()).map_err(refusal)?;
+    }
+    Ok(())
+}
+
 /// Fails if slaves have other bytes in one of these whole blocks, and none has those of the master.
 pub async fn blocks(
     recovery: &Arc<Recovery>,
@@ -39,15 +59,7 @@ pub async fn blocks(
     ranges: &[Range<u64>],
 ) -> Result<(), DataError> {
     let copies = Copies { recovery, since, object };
-    let refusal = |error| match (error, &request.action) {
-        // A minister would hold back the other files of the group while it waits.
-        (error, DataAction::Truncate { .. } | DataAction::Snapshot(_)) => error,
-        (DataError::Damaged { block }, _) => on_demand::unreadable(recovery, request, block),
-        (error, _) => error,
-    };
-    for bytes in ranges {
-        recount::before_read(recovery, copies.object, bytes.clone()).map_err(refusal)?;
-    }
+    undisputed(recovery, request, object, ranges)?;
     let compare = |bytes: Range<u64>| async move {
         is_contradicted(copies, &bytes).await.map(|differs| differs.then_some(bytes))
     };

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::shadows::Shadow;
@@ -102,9 +101,7 @@ pub async fn repair_block(
     let mut marks = &request.truncates[..];
     if Shadow::current(marks).is_some() {
         let made = replication.local.examine(object).await?.sequence().unwrap_or(0);
-        if cut_due(made, marks).is_some_and(|cut| cut.shadow().is_none()) {
-            marks = &[];
-        }
+        marks = &marks[..marks.partition_point(|mark| mark.sequence <= made)];
     }
     match repair::block(Copies { recovery, since, object }, damaged, marks).await? {
         Repair::Done => Ok(()),

@@ -61,7 +61,7 @@ const TRY_AGAIN: Duration = Duration::from_millis(500);
 pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
     let replication = &recovery.replication;
     let begun = Instant::now();
-    let mut interrupted = replication.changes.interrupted(pg);
+    let mut interrupted = replication.changes.abandoned(pg);
     if !replication.groups.serves(pg, since) {
         replication.ranges.drained(replication.view.range(pg)).await;
         let Some(theirs) = settle_members(replication, pg, since).await else { return };

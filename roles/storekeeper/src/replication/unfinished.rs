@@ -327,11 +327,20 @@ impl Changes {
 
     /// Returns all unfinished changes of a group.
     pub fn interrupted(&self, pg: PgId) -> Interrupted {
+        self.unfinished(pg, true)
+    }
+
+    /// The same without those that this node is still making. They complete, or are given up later.
+    pub fn abandoned(&self, pg: PgId) -> Interrupted {
+        self.unfinished(pg, false)
+    }
+
+    fn unfinished(&self, pg: PgId, with_running: bool) -> Interrupted {
         let inner = self.lock();
         let given_up = of_group(&inner.given_up, pg).map(|(number, _)| number).collect();
         let mut changes: BTreeSet<Unfinished> =
             of_group(&inner.given_up, pg).map(|(_, change)| change.clone()).collect();
-        for ((of, _), record) in &inner.ordered {
+        for ((of, _), record) in inner.ordered.iter().filter(|_| with_running) {
             changes.extend(
                 record.iter().filter(|change| heir(&inner.pools, *of, change) == pg).cloned(),
             );

@@ -10,7 +10,7 @@ use ministry_types::{Epoch, ObjectId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
 
 use crate::disk::local::Local;
-use crate::recovery::{Recovery, on_demand, presence, recount};
+use crate::recovery::{Recovery, confirmation, on_demand, presence, recount};
 
 pub(super) const BLOCK: u64 = BLOCK_BYTES as u64;
 
@@ -59,6 +59,26 @@ impl Blocks<'_> {
             }
         }
         Ok(data)
+    }
+
+    /// As [`Blocks::read`], for blocks that decide what is saved. It fails in place of a placeholder for a dispute.
+    pub(super) async fn read_undisputed(
+        &self,
+        object: ObjectId,
+        bytes: Range<u64>,
+        marks: &[TruncateMark],
+    ) -> Result<Vec<u8>, DataError> {
+        let check = || {
+            confirmation::undisputed(
+                self.recovery,
+                self.request,
+                object,
+                std::slice::from_ref(&bytes),
+            )
+        };
+        check()?;
+        let data = self.read(object, bytes.clone(), marks).await?;
+        check().map(|()| data)
     }
 
     /// Returns those shadows that have any of these bytes, by their sequences.

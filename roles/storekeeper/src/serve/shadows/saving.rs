@@ -152,7 +152,9 @@ impl Saver<'_> {
     async fn save_all(&self, shadow: Shadow, ranges: Vec<Range<u64>>) -> Result<(), DataError> {
         let (key, live) = (self.key(shadow, Coverage::All), self.blocks.request.object());
         // A disputed block must not fail a write that leaves it alone.
-        let may_save_ahead = !self.blocks.recovery.disputes.contains(live);
+        let may_save_ahead = ![live, live.shadow(shadow.slot)]
+            .iter()
+            .any(|of| self.blocks.recovery.disputes.contains(*of));
         let unsaved = |bytes: Range<u64>| {
             let bytes = whole(bytes.start..bytes.end.min(shadow.end));
             let before = self.saved.around(key, bytes.start);
@@ -194,7 +196,8 @@ impl Saver<'_> {
         let _memory = self.saved.memory.acquire_many(bytes as u32).await;
         let mut unsaved = Vec::new();
         for bytes in ranges {
-            let present = self.blocks.read(target, bytes.clone(), &[shadow.own_mark()]).await?;
+            let present =
+                self.blocks.read_undisputed(target, bytes.clone(), &[shadow.own_mark()]).await?;
             unsaved.extend(runs(bytes.start, &present, true));
         }
         // The members have voted on a shadow before it is merged.
@@ -205,7 +208,7 @@ impl Saver<'_> {
         }
         let (mut extents, mut payload) = (Vec::new(), Vec::new());
         for lacking in unsaved {
-            let mut data = self.blocks.read(source, lacking.clone(), &[]).await?;
+            let mut data = self.blocks.read_undisputed(source, lacking.clone(), &[]).await?;
             for (number, block) in (lacking.start / BLOCK..).zip(data.chunks_mut(BLOCK_BYTES)) {
                 if coverage == Coverage::All && is_zero(block) {
                     Placeholder::Zeros.fill(source.inode, number, block);

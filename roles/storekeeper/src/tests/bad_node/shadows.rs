@@ -470,7 +470,13 @@ async fn an_allocation_that_fails_spreads_no_old_block() {
         let ObjectId { inode, shard } = bench.object;
         let question = DataQuestion { shard, inode, truncates: bench.marks.clone(), action };
         let sender = bench.cluster.router(Subject::Node(NodeId([9; 32])));
-        assert!(sender.ask(&question, &Bytes::new(), soon()).await.is_err());
+        // The first one is levelled while the second is under way.
+        let action =
+            DataAction::Space { offset: length, length, change, chunk: 0, chunk_bytes: CHUNK };
+        let (beside, none) = (DataQuestion { action, ..question.clone() }, Bytes::new());
+        let answers =
+            tokio::join!(sender.ask(&beside, &none, soon()), sender.ask(&question, &none, soon()));
+        assert!(answers.0.is_err() && answers.1.is_err());
         sleep(REST).await;
         bench.disk(full).set_capacity(None);
         bench.scrub(None).await;
@@ -505,5 +511,27 @@ async fn a_master_that_repeats_an_earlier_cut_still_saves_for_the_last_one() {
     bench.confirm().await;
     sleep(REST).await;
     bench.scrub(None).await;
+    bench.assert_kept(&taken).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_block_between_the_disputed_ones_of_a_shadow_does_not_count_as_saved() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take(0);
+    bench.write(15 * 4_096, bytes(3, 4_096)).await;
+    sleep(REST).await;
+    let earlier = bench.disk(0).copy();
+    for block in [0, 10] {
+        bench.write(block * 4_096, bytes(4, 4_096)).await;
+    }
+    bench.take_leave(0).await;
+    let stem = data_path(bench.object.shadow(0)).replace(".data", ".");
+    bench.disk(0).put_back(&earlier, |path| path.starts_with(&stem));
+    bench.start(0).await;
+    bench.take_leave(2).await;
+    bench.scrub(None).await;
+    assert!(bench.write_unsynced(16_384, &bench.marks).await.is_err());
+    bench.start(2).await;
+    bench.write(16_384, bytes(5, 20_000)).await;
     bench.assert_kept(&taken).await;
 }
