@@ -88,6 +88,10 @@ impl Blocks<'_> {
         bytes: &Range<u64>,
     ) -> Result<Vec<(u64, ObjectId)>, DataError> {
         let (live, mut repaired) = (self.request.object(), None);
+        // A hole of this master can be the wrong copy.
+        for slot in slots.clone() {
+            recount::before_read(self.recovery, live.shadow(slot), bytes.clone())?;
+        }
         // First, because a refill can end at any moment.
         let asked = slots.clone().filter(|_| !mutant!("lost-shadow-reads-through"));
         try_join_all(asked.map(|slot| self.check_presence(live.shadow(slot)))).await?;

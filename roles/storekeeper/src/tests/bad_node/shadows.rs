@@ -462,6 +462,7 @@ async fn a_full_master_with_an_old_shadow_clears_no_saved_block() {
 async fn an_allocation_that_fails_spreads_no_old_block() {
     for full in 0..2 {
         let mut bench = Bench::new().await;
+        bench.cluster.network.set_latency(Latency::Each(Duration::from_millis(20)));
         bench.make_outdated(0).await;
         sleep(REST).await;
         bench.fill_disk(full, 100_000);
@@ -530,6 +531,11 @@ async fn a_block_between_the_disputed_ones_of_a_shadow_does_not_count_as_saved()
     bench.start(0).await;
     bench.take_leave(2).await;
     bench.scrub(None).await;
+    let ObjectId { inode, shard } = bench.object;
+    let action = DataAction::Snapshot(SnapshotAction::Read { offset: 0, length: 4_096, slots: 4 });
+    let question = DataQuestion { shard, inode, truncates: taken.marks.clone(), action };
+    let reader = bench.cluster.router(Subject::Node(NodeId([9; 32])));
+    assert!(reader.ask(&question, &Bytes::new(), soon()).await.is_err(), "it reads a later block");
     assert!(bench.write_unsynced(16_384, &bench.marks).await.is_err());
     bench.start(2).await;
     bench.write(16_384, bytes(5, 20_000)).await;
