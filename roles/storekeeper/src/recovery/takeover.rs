@@ -45,6 +45,7 @@ use super::levelling::Levelling;
 use super::purpose::Purpose;
 use super::{Recovery, restart};
 use crate::replication::loans::until_known;
+use crate::replication::unfinished::ALLOCATION;
 use crate::replication::{Replication, effects};
 
 /// Pause between two questions to a member.
@@ -127,8 +128,9 @@ fn by_file(
         if mutant!("takeover-forgets-truncations") {
             truncates.clear();
         }
-        ranges.push(change.start..change.end);
+        ranges.extend(Some(change.start..change.end).filter(|bytes| *bytes != ALLOCATION));
     }
+    files.retain(|_, (_, ranges)| !ranges.is_empty());
     files
 }
 

@@ -8,6 +8,7 @@ use ministry_types::{Epoch, InodeId};
 use ministry_wire::data::Unfinished;
 
 use super::missed::Missed;
+use super::unfinished::ALLOCATION;
 use crate::disk::local::ALL_BYTES;
 
 /// With more periods, the oldest two become one.
@@ -31,11 +32,12 @@ struct Period {
     bytes: Missed,
 }
 
-/// Returns the bytes that a change can have made different. A mark of a snapshot cuts none. Any other stands for all,
-/// because an earlier cut may have come with a write.
+/// Returns the bytes that a change can have made different. An allocation and a mark of a snapshot change none. Any other
+/// mark stands for all, because an earlier cut may have come with a write.
 pub(super) fn changed_bytes(change: &Unfinished) -> Option<Range<u64>> {
     match cut_due(0, &change.truncates) {
         _ if change.start < change.end => Some(change.start..change.end),
+        _ if (change.start..change.end) == ALLOCATION => None,
         Some(cut) if change.start == 0 => cut.shadow().is_none().then_some(ALL_BYTES),
         _ => Some(ALL_BYTES),
     }
@@ -118,6 +120,7 @@ mod tests {
             (0..0, &[cut, snapshot], Some(ALL_BYTES)),
             (0..0, &[snapshot], None),
             (0..0, &[], Some(ALL_BYTES)),
+            (ALLOCATION, &[cut], None),
             (Unfinished::LISTED_PURGE, &[snapshot], Some(ALL_BYTES)),
         ] {
             assert_eq!(changed_bytes(&change(bytes, marks)), changed, "{marks:?}");

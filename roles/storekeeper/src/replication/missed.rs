@@ -35,7 +35,7 @@ pub struct Missed {
 }
 
 impl Missed {
-    /// Adds the regions of a change. A change without bytes is a truncation or a removal. It adds the
+    /// Adds the regions of a change. A change without bytes is a truncation, an allocation or a removal. It adds the
     /// whole file: the absent member may make a later truncation before it is compared, and then has
     /// the same truncate sequence as the others.
     pub(super) fn add(&mut self, change: &Unfinished) {

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::pools::Pools;
-use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, mutant};
+use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, SpaceChange, mutant};
 use ministry_wire::data::{DataAction, DataRequest, Forwarded, SnapshotAction, Unfinished};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -37,6 +37,10 @@ use super::missed::Missed;
 use super::range_locks::claim;
 use super::view::Standing;
 use crate::disk::local::ALL_BYTES;
+
+/// The range in the record of an allocation. That replaces no byte, so a difference in its real range is damage, which no
+/// master may spread. The range is empty and begins with a block, so a master of an earlier release copies nothing either.
+pub const ALLOCATION: Range<u64> = BLOCK_BYTES as u64..BLOCK_BYTES as u64;
 
 /// A master's process: its node and its incarnation.
 type Master = (NodeId, u64);
@@ -212,6 +216,7 @@ pub fn record_of(request: &DataRequest, payload: usize) -> Record {
         DataAction::Truncate { .. }
         | DataAction::Snapshot(SnapshotAction::Fence { .. })
         | DataAction::Purge => 0..0,
+        DataAction::Space { change: SpaceChange::Allocate, .. } => ALLOCATION,
         DataAction::Restore { offset, length, .. } => *offset..offset + u64::from(*length),
         DataAction::Compare { offset, blocks, .. } => {
             *offset..offset + u64::from(*blocks) * BLOCK_BYTES as u64
@@ -523,11 +528,11 @@ impl Ordered {
         self.number
     }
 
-    /// Takes the bytes out of the record of a change that has replaced none.
-    pub fn keep_only_truncations(&self) {
+    /// Replaces the range of the record. If the change is given up, all members get the master's bytes there.
+    pub fn set_range(&self, bytes: Range<u64>) {
         let mut inner = self.changes.lock();
         for entry in inner.ordered.get_mut(&(self.pg, self.number)).into_iter().flatten() {
-            (entry.start, entry.end) = (0, 0);
+            (entry.start, entry.end) = (bytes.start, bytes.end);
         }
     }
 

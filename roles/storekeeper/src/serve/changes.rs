@@ -125,10 +125,10 @@ pub(super) async fn change_all(
 /// Leaves a change that not all members have to the levelling, which gives them the master's bytes of its range.
 async fn give_up(recovery: &Arc<Recovery>, request: &DataRequest, since: Epoch, change: Ordered) {
     if let DataAction::Space { offset, length, change: SpaceChange::Allocate, .. } = request.action
-        && !Box::pin(confirmation::allocation(recovery, since, request, offset..offset + length))
+        && Box::pin(confirmation::allocation(recovery, since, request, offset..offset + length))
             .await
     {
-        change.keep_only_truncations();
+        change.set_range(offset..offset + length);
     }
     drop(change);
     recovery.replication.groups.wake();

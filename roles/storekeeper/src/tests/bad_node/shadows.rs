@@ -486,6 +486,26 @@ async fn an_allocation_that_fails_spreads_no_old_block() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_takeover_after_an_allocation_spreads_no_old_block() {
+    for bad in 1..3 {
+        let mut bench = Bench::new().await;
+        bench.make_outdated(bad).await;
+        sleep(REST).await;
+        let (offset, length, change) = (0, 2 << 20, SpaceChange::Allocate);
+        let action = DataAction::Space { offset, length, change, chunk: 0, chunk_bytes: CHUNK };
+        let ObjectId { inode, shard } = bench.object;
+        let question = DataQuestion { shard, inode, truncates: bench.marks.clone(), action };
+        let sender = bench.cluster.router(Subject::Node(NodeId([9; 32])));
+        sender.ask(&question, &Bytes::new(), soon()).await.unwrap();
+        bench.shut_down(&[0]).await;
+        assert!(bench.are_right()[3 - bad], "member {bad} is bad");
+        bench.start(0).await;
+        bench.scrub(None).await;
+        assert_eq!(bench.are_right(), [true; 3], "member {bad} is bad");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_repairs_a_block_without_the_cut_that_is_not_saved_yet() {
     let mut bench = Bench::new().await;
     let taken = bench.take(0);
