@@ -16,8 +16,8 @@ use futures::{FutureExt, StreamExt, stream};
 use ministry_types::FileKind;
 use parking_lot::Mutex;
 
-use crate::content::{ATTEMPTS, Buffers, FILES_AT_ONCE};
-use crate::draft::Transfer;
+use crate::copy::content::{ATTEMPTS, Buffers, FILES_AT_ONCE};
+use crate::copy::draft::Transfer;
 use crate::entry::{Entry, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::tally::Tally;

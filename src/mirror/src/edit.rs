@@ -8,8 +8,8 @@ use ministry_types::limits::NAME_BYTES_MAX;
 use ministry_types::text::PathText;
 use tempfile::TempDir;
 
-use crate::content::ATTEMPTS;
-use crate::draft::{Hashed, Transfer};
+use crate::copy::content::ATTEMPTS;
+use crate::copy::draft::{Hashed, Transfer};
 use crate::entry::{Stat, as_bytes, as_path, top};
 use crate::error::{Error, Locate, Result};
 use crate::index::scratch_folder;

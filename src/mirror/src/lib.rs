@@ -10,16 +10,14 @@
 //! [`std::path::Path`], so a directory is directly followed by its content.
 
 mod acl;
-mod content;
 mod copier;
-mod draft;
+mod copy;
 pub mod edit;
 mod entry;
 mod error;
 mod index;
 pub mod manifest;
 mod mirror;
-mod new_file;
 mod path_list;
 mod restore;
 mod scope;

@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::content::Buffers;
+use crate::copy::content::Buffers;
 use crate::entry::{Entry, Id, Stat};
 use crate::error::{Locate, Result};
 use crate::manifest::Difference;

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::content::Reading;
+use crate::copy::content::Reading;
 use crate::manifest::{self, Manifest};
 use crate::trees::{New, Open, Setting};
 use crate::{Error, LocalTree, Mirror, Options, Source, Summary, Tally, Tree};

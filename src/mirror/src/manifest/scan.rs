@@ -9,7 +9,7 @@ use ministry_types::mutant;
 
 use super::reader::{Manifest, Reader};
 use super::writer::Writer;
-use crate::content::{ATTEMPTS, Buffers, FILES_AT_ONCE, Reading};
+use crate::copy::content::{ATTEMPTS, Buffers, FILES_AT_ONCE, Reading};
 use crate::entry::{Entry, top};
 use crate::error::{Error, Result};
 use crate::signing::SigningKey;

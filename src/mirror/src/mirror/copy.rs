@@ -11,11 +11,11 @@ use super::source::{Fetcher, Source};
 use super::staging;
 use super::target::{Adjusted, Target};
 use super::twins::Twins;
-use crate::content::{Block, Buffers, Reading};
+use crate::copy::content::{Block, Buffers, Reading};
+use crate::copy::new_file::{Basis, NewFile};
 use crate::entry::{Blocks, Entry, Hash, Stat};
 use crate::error::{Locate, Result};
 use crate::index::{Key, Record};
-use crate::new_file::{Basis, NewFile};
 use crate::tally::Tally;
 use crate::trees::{New, Open};
 

@@ -9,7 +9,7 @@ use ministry_types::mutant;
 
 use super::source::Source;
 use super::target::{Contents, is_temporary};
-use crate::content::Reading;
+use crate::copy::content::Reading;
 use crate::entry::{Entry, Stat, parent, top};
 use crate::error::{Error, Result};
 use crate::tally::Tally;

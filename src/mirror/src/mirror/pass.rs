@@ -17,7 +17,7 @@ use super::other_disks::DiskGuard;
 use super::removal::{Remover, refuse_source};
 use super::source::Source;
 use super::target::{Adjusted, Target, is_reserved, is_temporary};
-use crate::content::{FILES_AT_ONCE, Reading};
+use crate::copy::content::{FILES_AT_ONCE, Reading};
 use crate::entry::{Entry, Id, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::index::Record;

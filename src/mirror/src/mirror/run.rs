@@ -15,7 +15,7 @@ use super::signed;
 use super::source::Source;
 use super::staging::{self, Staging};
 use super::target::{self, Target};
-use crate::content::ATTEMPTS;
+use crate::copy::content::ATTEMPTS;
 use crate::entry::top;
 use crate::error::Result;
 use crate::path_list::PathList;

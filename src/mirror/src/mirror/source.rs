@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
-use crate::content::{Block, read_block};
+use crate::copy::content::{Block, read_block};
+use crate::copy::new_file::NewFile;
 use crate::entry::Entry;
 use crate::error::{Error, Locate, Result};
 use crate::manifest::{Manifest, Seal};
-use crate::new_file::NewFile;
 use crate::tally::Tally;
 use crate::trees::{File, Open, Tree};
 

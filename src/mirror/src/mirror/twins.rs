@@ -4,10 +4,10 @@ use futures::future::BoxFuture;
 use ministry_types::mutant;
 
 use super::target::Contents;
+use crate::copy::new_file::{Basis, Finder};
 use crate::entry::Hash;
 use crate::error::Result;
 use crate::index::Key;
-use crate::new_file::{Basis, Finder};
 
 /// Number of changed copies after which the search for one file ends.
 const MISSES_MAX: usize = 16;

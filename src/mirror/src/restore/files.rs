@@ -7,7 +7,7 @@ use futures::{FutureExt, StreamExt, stream};
 use ministry_types::FileKind;
 
 use super::{Pair, Restore};
-use crate::content::{FILES_AT_ONCE, Reading};
+use crate::copy::content::{FILES_AT_ONCE, Reading};
 use crate::entry::{Blocks, Entry, parent};
 use crate::error::{Locate, Result, is_absent};
 use crate::trees::{New, Open};

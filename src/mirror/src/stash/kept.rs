@@ -12,7 +12,7 @@ use ministry_types::{FileKind, mutant};
 use super::decide::Side;
 use super::names::KEPT;
 use super::sides::Sides;
-use crate::draft::{Draft, Hashed};
+use crate::copy::draft::{Draft, Hashed};
 use crate::entry::{Stat, parent};
 use crate::error::{Error, Locate, Result};
 use crate::index::Record;

@@ -24,7 +24,7 @@ use super::names::{DRAFTS, INDEX, KEPT};
 use super::options::Options;
 use super::report::Report;
 use super::sides::{Sides, View};
-use crate::content::{ATTEMPTS, Buffers};
+use crate::copy::content::{ATTEMPTS, Buffers};
 use crate::entry::top;
 use crate::error::{Error, Result};
 use crate::scope::Scope;

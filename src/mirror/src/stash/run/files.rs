@@ -8,8 +8,8 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use ministry_types::Timestamp;
 
 use super::Run;
-use crate::content::FILES_AT_ONCE;
-use crate::draft::{Draft, Hashed, Transfer};
+use crate::copy::content::FILES_AT_ONCE;
+use crate::copy::draft::{Draft, Hashed, Transfer};
 use crate::entry::{Stat, parent};
 use crate::error::{Error, Locate, Result};
 use crate::index::Record;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures::future::BoxFuture;
 
-use crate::content::{Block, Reading, block_range, extents};
+use crate::copy::content::{Block, Reading, block_range, extents};
 use crate::entry::{Blocks, Hash, Stat};
 use crate::error::{Error, Locate, Result};
 use crate::tally::Tally;

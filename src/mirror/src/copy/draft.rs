@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use ministry_types::{FileKind, mutant};
 
-use crate::content::Reading;
+use crate::copy::content::Reading;
+use crate::copy::new_file::{Basis, NewFile};
 use crate::entry::{BLOCK_BYTES, Blocks, Entry, Stat, sha256};
 use crate::error::{Error, Locate, Result};
-use crate::new_file::{Basis, NewFile};
 use crate::tally::Tally;
 use crate::trees::{Guard, New, Open, Setting, Tree};
 
