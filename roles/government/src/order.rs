@@ -12,6 +12,7 @@ use ministry_types::migration::{
 };
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
+use ministry_types::retention::RetentionChange;
 use ministry_types::{
     ClientId, ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Term,
     Timestamp,
@@ -310,6 +311,8 @@ pub enum Order {
     BeginChore(NewMigration),
     /// Changes the table of snapshots.
     Snapshot(SnapshotOrder),
+    /// Changes a bound of a trash, a hold on a snapshot, or the record of a backup.
+    Retention(RetentionChange),
 }
 
 /// An order about the grant of a client.
@@ -424,6 +427,7 @@ impl Order {
             Order::Revive(_) => "revive",
             Order::Volume(_) => "volume",
             Order::Snapshot(_) => "snapshot",
+            Order::Retention(_) => "retention",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",
             Order::PrepareLevel { .. } => "finalize",

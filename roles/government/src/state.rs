@@ -13,6 +13,7 @@ mod ministries;
 mod nodes;
 mod pools;
 pub(super) mod records;
+mod retention;
 mod revival;
 mod snapshots;
 mod spreads;
@@ -30,6 +31,7 @@ use ministry_types::government::{Divergence, Event};
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::placement::PgMap;
 use ministry_types::pools::Pools;
+use ministry_types::retention::Retention;
 use ministry_types::revival::Revival;
 use ministry_types::snapshots::Snapshots;
 use ministry_types::upgrade::Upgrade;
@@ -106,6 +108,8 @@ pub struct Government {
     snapshots: Arc<Snapshots>,
     #[serde(skip)]
     pub(super) grants: Arc<Grants>,
+    #[serde(skip)]
+    retention: Arc<Retention>,
 }
 
 impl Government {
@@ -249,6 +253,7 @@ impl Government {
                 reply(self.create_holder(*directory, *holder, split, time))
             }
             Order::Snapshot(order) => reply(self.change_snapshots(order, time)),
+            Order::Retention(change) => reply(self.change_retention(*change, time)),
             Order::BeginChore(new) => reply(self.begin_chore(new, time)),
         }
     }

@@ -79,6 +79,8 @@ impl President {
         let polling = tokio::spawn(poll_nodes(Arc::clone(&node), Arc::clone(&news)));
         let _polling = AbortOnDropHandle::new(polling);
         let _succession = AbortOnDropHandle::new(tokio::spawn(succession::run(Arc::clone(&node))));
+        let _trashes =
+            AbortOnDropHandle::new(tokio::spawn(Arc::clone(&node.volumes).bound_trashes()));
         tracing::info!(term = %node.log.group.status().term, "this node is president");
         loop {
             tokio::select! {
@@ -161,7 +163,7 @@ impl President {
         if self.pace.admits(now, version, government.pgs().groups.len()) {
             let view = View { government: &government, ..view };
             self.gauges.update_catch_up(&view);
-            self.gauges.update_snapshots(view.government.snapshots(), self.node.log.clock.now());
+            self.gauges.update_overdue(view.government, self.node.log.clock.now());
             self.give(plan_data(&view)).await;
         }
     }

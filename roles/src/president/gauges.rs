@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metrics::{Gauge, gauge};
-use ministry_types::snapshots::Snapshots;
 use ministry_types::{Incarnation, NodeId, Timestamp};
 use ministry_wire::node::CatchUpReport;
 
 use super::group_members;
 use super::view::View;
+use crate::government::Government;
 
 /// The gauges of a president. Dropping them sets them to 0.
 pub(super) struct Gauges {
@@ -23,6 +23,7 @@ pub(super) struct Gauges {
     added_clerks: Gauge,
     snapshots: Gauge,
     overdue_schedules: Gauge,
+    overdue_backups: Gauge,
 }
 
 impl Gauges {
@@ -49,6 +50,7 @@ impl Gauges {
             intervals: gauge!("ministry_president_ownership_intervals"),
             snapshots: gauge!("ministry_president_snapshots"),
             overdue_schedules: gauge!("ministry_president_overdue_schedules"),
+            overdue_backups: gauge!("ministry_president_overdue_backups"),
             added_clerks: gauge!("ministry_president_added_clerks"),
         }
     }
@@ -82,7 +84,9 @@ impl Gauges {
             .for_each(|(gauge, count)| gauge.set(count));
     }
 
-    pub fn update_snapshots(&self, table: &Snapshots, now: Timestamp) {
+    pub fn update_overdue(&self, government: &Government, now: Timestamp) {
+        let (table, backups) = (government.snapshots(), government.retention().backups.values());
+        self.overdue_backups.set(backups.filter(|backup| backup.is_overdue(now)).count() as f64);
         let overdue = table.schedules.keys().filter(|volume| table.is_overdue(**volume, now));
         self.overdue_schedules.set(overdue.count() as f64);
         self.snapshots.set(table.rows.len() as f64);
@@ -110,7 +114,7 @@ impl Drop for Gauges {
             .iter()
             .chain([&self.catch_up_left, &self.catch_up_left_bytes])
             .chain([&self.ministries, &self.migrations, &self.intervals, &self.added_clerks])
-            .chain([&self.snapshots, &self.overdue_schedules])
+            .chain([&self.snapshots, &self.overdue_schedules, &self.overdue_backups])
             .for_each(|gauge| gauge.set(0));
     }
 }

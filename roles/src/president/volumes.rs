@@ -1,6 +1,8 @@
 //! Decides the requests about volumes, and finds out when all ministries have the table.
 
+mod eviction;
 mod relabelling;
+mod retention;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -17,6 +17,7 @@ use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX, JOIN_TOKENS_MAX};
 use ministry_types::migration::Migration;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
+use ministry_types::retention::{Retention, RetentionChange};
 use ministry_types::routing::EndedMigration;
 use ministry_types::stores::ScrubFindings;
 use ministry_types::volumes::VolumeId;
@@ -482,6 +483,20 @@ impl Admin for AdminService {
     ) -> Result<SnapshotStatus, AdminError> {
         self.check_president().await?;
         Box::pin(self.status.snapshots.answer(request)).await
+    }
+
+    async fn retention(
+        self,
+        _: Context,
+        change: Option<RetentionChange>,
+    ) -> Result<Retention, AdminError> {
+        self.check_president().await?;
+        Box::pin(self.status.volumes.retention(change)).await
+    }
+
+    async fn trash_sizes(self, _: Context) -> Result<BTreeMap<VolumeId, u64>, AdminError> {
+        self.check_president().await?;
+        Ok(Box::pin(self.status.volumes.trash_sizes()).await)
     }
 
     async fn volume_of(self, _: Context, inode: InodeId) -> Result<Option<VolumeId>, AdminError> {

@@ -154,7 +154,9 @@ impl Gate<'_> {
                 )
             }
             // Its handler decides by the grant.
-            Request::Capability { .. } | Request::Snapshot { .. } => None,
+            Request::Capability { .. } | Request::Snapshot { .. } | Request::TrashBound { .. } => {
+                None
+            }
             Request::Quota { request: of } => refuse(
                 self.check_session(of.session).and(self.check_volume(of.volume)),
                 Response::Quota,

@@ -492,6 +492,22 @@ impl Ministry for MinistryService {
         self.minister(request.ministry).await?.await_lock(request, self.client()).await
     }
 
+    async fn trash_bound(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        directory: InodeId,
+    ) -> Result<Option<u64>, Refusal> {
+        let served = Box::pin(async {
+            let minister = self.minister(ministry).await?;
+            let _room =
+                self.shared.admission.admit_in_time(Cost::QUOTA, self.shared.slices.delay())?;
+            let grant = self.grant.map(|issued| issued.grant).unwrap_or_default();
+            minister.trash_bound(directory, grant.volume).await
+        });
+        counted("quota", |_| false, served).await
+    }
+
     async fn snapshot(
         self,
         _: Context,

@@ -25,7 +25,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ministry_client::{Client, SnapshotView};
+use ministry_client::{Client, Snapshot, SnapshotView};
 use ministry_types::text::PathText;
 use rustix::mount::UnmountFlags;
 use tokio::runtime::Handle;
@@ -168,6 +168,11 @@ impl Mount {
     /// Returns what another process needs for [`Standby::resume`].
     pub fn connection(&self) -> &Connection {
         &self.connection
+    }
+
+    /// Returns the snapshot that it shows.
+    pub fn snapshot(&self) -> Option<Snapshot> {
+        standby::snapshot_of(&self.connection)
     }
 
     /// Prepares an upgrade. Somebody must make calls on the mount meanwhile.

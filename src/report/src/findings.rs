@@ -3,6 +3,7 @@
 mod balancing;
 mod certificates;
 mod health;
+mod retention;
 mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use ministry_wire::admin::{ReceivedReport, Status};
 use crate::status::{catching_up, is_alive, ministries, pg_summary};
 pub use certificates::of_certificates;
 pub use health::{named_files, of_health, of_unknown_health};
+pub use retention::of_retention;
 
 /// Lag of a voter from which on it is reported.
 const LAG_SHOWN: std::time::Duration = std::time::Duration::from_secs(30);

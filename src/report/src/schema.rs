@@ -5,6 +5,7 @@
 //! RFC 3339 in UTC, sizes bytes. An absent value is `null`, never missing.
 
 mod audit;
+mod backups;
 mod check;
 mod feed;
 mod files;
@@ -25,6 +26,7 @@ use ministry_types::text::printable_json;
 use serde::Serialize;
 
 pub use audit::{AuditOut, KeyOut};
+pub use backups::{AppliedOut, BackupOut, BackupsOut};
 pub use check::{CheckOut, DamageKindOut, DamageOut};
 pub use feed::{FeedOffOut, WatchEventOut};
 pub use files::{CopiedOut, FileOut, file_type};
@@ -35,8 +37,8 @@ pub use migration::{ClerksOut, MigrationOut, MigrationState, PreviewOut, Removed
 pub use mirror::{DifferenceOut, MirrorOut};
 pub use revival::{LostNodeOut, RevivalOut, RevivalPlanOut, RevivedLogOut};
 pub use snapshots::{
-    HistoryOut, KeptOut, RestoredOut, ScheduleOut, SnapshotChangeOut, SnapshotOut,
-    SnapshotSpaceOut, SnapshotsOut, VersionOut,
+    CreatedSnapshotOut, HistoryOut, KeptOut, RestoredOut, ScheduleOut, SnapshotChangeOut,
+    SnapshotOut, SnapshotSpaceOut, SnapshotsOut, VersionOut,
 };
 pub use stash::{EditOut, ForgottenOut, PathsOut, RemarkOut, StashStatusOut, StashSyncOut};
 pub use trash::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};

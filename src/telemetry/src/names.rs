@@ -170,6 +170,8 @@ metrics_table! {
         "Snapshots of all volumes; 0 on other nodes.";
     "ministry_president_overdue_schedules" Gauge Count Stable []
         "Schedules whose next snapshot is more than five minutes late; 0 on other nodes.";
+    "ministry_president_overdue_backups" Gauge Count Stable []
+        "Volumes whose next backup was not reported in time; 0 on other nodes.";
     "ministry_president_snapshot_seconds" Histogram Seconds Stable ["result"]
         "Time of an attempt to take a snapshot, which is 'taken' or has 'failed'.";
     "ministry_president_snapshot_pause_seconds" Histogram Seconds Stable []

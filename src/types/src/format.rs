@@ -103,6 +103,9 @@ impl FeatureLevel {
     /// A store of file data names its cluster.
     pub const STORE_NAMES_CLUSTER: FeatureLevel = FeatureLevel(4);
 
+    /// A trash can have a bound, readers hold their snapshots, and backups are recorded.
+    pub const RETENTION: FeatureLevel = FeatureLevel(4);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

@@ -27,6 +27,11 @@ impl Timestamp {
         self.0.div_euclid(1_000_000_000)
     }
 
+    /// Returns the time that has passed since an earlier moment, or zero.
+    pub fn since(self, earlier: Timestamp) -> std::time::Duration {
+        std::time::Duration::from_nanos(self.0.saturating_sub(earlier.0).max(0) as u64)
+    }
+
     /// Returns the nanoseconds within the second.
     pub fn nanoseconds(self) -> u32 {
         self.0.rem_euclid(1_000_000_000) as u32

@@ -44,6 +44,7 @@ pub mod pools;
 pub mod quota;
 pub mod record_range;
 pub mod regions;
+pub mod retention;
 pub mod revival;
 pub mod routing;
 pub mod settings;

@@ -11,6 +11,7 @@ use crate::balance::Spreads;
 use crate::format::FeatureLevel;
 use crate::government::ClusterMap;
 use crate::migration::{BatchNumber, Migration, Remainder};
+use crate::retention::Retention;
 use crate::revival::Revival;
 use crate::snapshots::Snapshots;
 use crate::volumes::Volumes;
@@ -41,6 +42,8 @@ pub struct Routing {
     pub spreads: Arc<Spreads>,
     /// The table of snapshots.
     pub snapshots: Arc<Snapshots>,
+    /// The bounds of trashes, and the holds on snapshots.
+    pub retention: Arc<Retention>,
 }
 
 /// Why a migration has ended.

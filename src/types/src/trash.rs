@@ -1,5 +1,6 @@
 //! The trash: removed names that can be restored. See `docs/design/trash.md`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -117,4 +118,44 @@ pub struct TrashPage {
     pub entries: Vec<Trashed>,
     /// Where the next page begins, if there is one.
     pub next: Option<TrashId>,
+}
+
+/// A removed file whose space its eviction from the trash would free. Those that go first are the smallest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Evictable {
+    /// The trash has no later version of its name.
+    pub is_last_version: bool,
+    /// When it has lost its last name.
+    pub removed: Timestamp,
+    /// When it would leave by itself.
+    pub expires: Timestamp,
+    /// The file.
+    pub inode: InodeId,
+    /// The space that it takes on one replica.
+    pub bytes: u64,
+}
+
+/// What one ministry has in the trash of the files of one volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrashShare {
+    /// The sum of [`Evictable::bytes`].
+    pub bytes: u64,
+    /// The files that go first.
+    pub first: BTreeSet<Evictable>,
+    /// Whether `first` leaves any out.
+    pub has_more: bool,
+    /// The largest file.
+    pub largest: Option<Evictable>,
+}
+
+impl TrashShare {
+    /// Counts a file, and names at most `max`.
+    pub fn add(&mut self, file: Evictable, max: usize) {
+        self.bytes = self.bytes.saturating_add(file.bytes);
+        self.largest = self.largest.filter(|other| other.bytes >= file.bytes).or(Some(file));
+        self.first.insert(file);
+        if self.first.len() > max {
+            self.has_more = self.first.pop_last().is_some();
+        }
+    }
 }

@@ -53,7 +53,7 @@ pub fn time(text: &str) -> Result<Duration, String> {
 }
 
 /// Writes whole seconds so that [`time`] reads them: in one unit up to a day, and with days beyond that.
-pub(crate) fn time_text(seconds: u64) -> String {
+pub fn time_text(seconds: u64) -> String {
     const DAY: u64 = 86_400;
     const UNITS: [(u64, char); 4] = [(DAY, 'd'), (3600, 'h'), (60, 'm'), (1, 's')];
     let is_long = seconds > DAY && !crate::mutant!("long-time-has-one-unit");

@@ -200,6 +200,16 @@ impl Volumes {
         self.chain(inner).any(|volume| volume.id == outer)
     }
 
+    /// Returns the volume whose trash policy applies in this one.
+    pub fn trash_of(&self, id: VolumeId) -> Option<&Volume> {
+        self.get(id).and(self.chain(id).find(|volume| volume.settings.trash().is_some()))
+    }
+
+    /// Returns whether a volume has a trash policy that it does not inherit.
+    pub fn has_own_trash(&self, id: VolumeId) -> bool {
+        self.get(id).is_some_and(|volume| volume.settings.trash().is_some())
+    }
+
     /// Returns whether a volume exists, and its labels are not changing.
     pub fn is_ready(&self, id: VolumeId) -> bool {
         self.rows.contains_key(&id) && self.relabelling.is_none_or(|of| of.volume != id)

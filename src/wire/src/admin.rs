@@ -16,6 +16,7 @@ use ministry_types::grants::Grant;
 use ministry_types::migration::{Migration, MigrationOptions, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::pools::{PoolId, Replication};
+use ministry_types::retention::{Retention, RetentionChange};
 use ministry_types::routing::EndedMigration;
 use ministry_types::stores::ScrubFindings;
 use ministry_types::volumes::VolumeId;
@@ -384,4 +385,8 @@ pub trait Admin {
     ) -> Result<(), AdminError>;
     /// Reads or changes the table of snapshots. Since wire version 32.
     async fn snapshot(request: SnapshotRequest) -> Result<SnapshotStatus, AdminError>;
+    /// Reads or changes the bounds of trashes, the holds and the backups. Since feature level 4.
+    async fn retention(change: Option<RetentionChange>) -> Result<Retention, AdminError>;
+    /// Returns the bytes in each trash, as far as the ministers have counted them. Since feature level 4.
+    async fn trash_sizes() -> Result<BTreeMap<VolumeId, u64>, AdminError>;
 }

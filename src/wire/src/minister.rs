@@ -864,4 +864,6 @@ pub trait Ministry {
     async fn accesses(request: AccessesRequest) -> Result<AccessesReply, Refusal>;
     /// As `watch`, with the authors of the events. Since wire version 32.
     async fn watch_authors(request: WatchRequest) -> Result<AuthoredReply, Refusal>;
+    /// To the owner of a directory: returns the bound of its trash, if that has one. Since wire version 33.
+    async fn trash_bound(ministry: MinistryId, directory: InodeId) -> Result<Option<u64>, Refusal>;
 }

@@ -1,4 +1,4 @@
-//! The messages about snapshots. All are from wire version 32 on.
+//! The messages about snapshots. They are from wire version 32 on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +77,17 @@ pub enum SnapshotQuery {
         /// The place.
         place: NamePlace,
     },
+    /// Keeps the snapshot from its schedule, or ends that. Returns [`SnapshotAnswer::Held`]. Since wire version 33.
+    Hold {
+        /// The snapshot.
+        id: SnapshotId,
+        /// The top of its volume.
+        root: InodeId,
+        /// Tells this reader from others.
+        holder: u64,
+        /// Whether it still reads.
+        is_held: bool,
+    },
 }
 
 impl SnapshotQuery {
@@ -87,6 +98,7 @@ impl SnapshotQuery {
             | SnapshotQuery::Slots(_, inode)
             | SnapshotQuery::Capability(_, inode)
             | SnapshotQuery::Changes(_, _, inode)
+            | SnapshotQuery::Hold { root: inode, .. }
             | SnapshotQuery::Name { place: (inode, _), .. } => *inode,
             SnapshotQuery::At(_, _, query) => query.routing_inode(),
         }
@@ -108,4 +120,6 @@ pub enum SnapshotAnswer {
     Changes(Vec<InodeChange>, Option<InodeId>),
     /// The name at a place, and the place of its directory.
     Name(Vec<u8>, NamePlace),
+    /// The cluster log has the hold, or its end.
+    Held,
 }

@@ -1,10 +1,12 @@
 //! The messages about volumes. Each can be repeated.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ministry_types::check::{Link, Probed};
+use ministry_types::trash::TrashShare;
 use ministry_types::volumes::{LabelBatch, LabelState, VolumeId, VolumeSetting, Volumes};
-use ministry_types::{FileKind, InodeId, MapVersion, MinistryId};
+use ministry_types::{FileKind, InodeId, MapVersion, MinistryId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// A request of an operator or a minister to the president.
@@ -50,6 +52,10 @@ pub enum VolumeTask {
     Label(MapVersion, LabelBatch),
     /// Dissolves labels from an inode number on. Returns [`TaskReply::Dissolved`].
     Dissolve(MapVersion, InodeId),
+    /// Returns [`TaskReply::Trash`], with files only for these volumes. Since feature level 4.
+    MeasureTrash(BTreeSet<VolumeId>),
+    /// Takes files out of the trash, unless they expire after this time by now. Since feature level 4.
+    EvictTrash(Vec<InodeId>, Timestamp),
 }
 
 /// The reply to a [`VolumeTask`].
@@ -75,4 +81,6 @@ pub enum TaskReply {
         /// Where to go on.
         next: InodeId,
     },
+    /// What the last scan has found of each volume, without its nested ones.
+    Trash(BTreeMap<VolumeId, TrashShare>),
 }

@@ -175,6 +175,7 @@ impl Government {
             Order::Balanced { order, .. } | Order::Relieve { order, .. } => self.describe(order)?,
             Order::Balance(order) => self.balance.describe(order),
             Order::Snapshot(order) => self.describe_snapshots(order)?,
+            Order::Retention(change) => self.describe_retention(*change)?,
             Order::Volume(order) => self.describe_volumes(order),
             Order::CommitBatch { .. } | Order::AbortBatch { .. } | Order::BeginChore(_) => {
                 return None;

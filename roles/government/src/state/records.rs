@@ -32,6 +32,7 @@ const GRANTS: u8 = b'g';
 const STEP_RESOURCES: u8 = b'k';
 const SPREADING: u8 = b'd';
 const SNAPSHOTS: u8 = b'f';
+const RETENTION: u8 = b'w';
 /// With the number of the group. All other records have the number 0.
 const GROUP: u8 = b'p';
 
@@ -56,6 +57,7 @@ impl Government {
             upgrade: or_default(get(UPGRADE)?)?,
             volumes: or_default(get(VOLUMES)?)?,
             snapshots: or_default(get(SNAPSHOTS)?)?,
+            retention: or_default(get(RETENTION)?)?,
             grants: or_default(get(GRANTS)?)?,
             step_resources: or_default(get(STEP_RESOURCES)?)?,
             spreading: or_default(get(SPREADING)?)?,
@@ -136,6 +138,10 @@ impl Government {
                 old.map(|old| &old.step_resources),
             ));
             records.push(if_changed(SPREADING, &self.spreading, old.map(|old| &old.spreading)));
+        }
+        if self.level >= FeatureLevel::RETENTION {
+            let old = Some(stored).filter(|stored| stored.level >= FeatureLevel::RETENTION);
+            records.push(if_changed(RETENTION, &self.retention, old.map(|old| &old.retention)));
         }
         self.has_ownership_record = self.can_migrate();
         let ownership = self.ownership.clone();

@@ -66,7 +66,9 @@ impl Government {
                 let scheduled = row.is_scheduled.then_some(row.volume);
                 table.rows.insert(id, row);
                 for expired in scheduled.map(|volume| table.expired(volume)).unwrap_or_default() {
-                    table.rows.remove(&expired);
+                    if !self.retention.is_held(expired, time) {
+                        table.rows.remove(&expired);
+                    }
                 }
                 table.failure = None;
             }
@@ -96,6 +98,7 @@ impl Government {
         }
         table.version = self.map_version;
         self.snapshots = Arc::new(table);
+        self.prune_retention();
         Ok(())
     }
 

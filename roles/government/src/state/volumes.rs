@@ -100,6 +100,7 @@ impl Government {
         }
         table.version = now;
         self.volumes = Arc::new(table);
+        self.prune_retention();
         Ok(())
     }
 

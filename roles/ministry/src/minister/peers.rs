@@ -1,9 +1,10 @@
-//! Calls to the ministers of other ministries.
+//! Calls to the president, and to the ministers of other ministries.
 
 use ministry_transport::{Service, Target};
 use ministry_types::MinistryId;
 use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::admin::{AdminClient, AdminError};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::NodeClient;
 use tarpc::client::RpcError;
@@ -13,6 +14,20 @@ use super::Minister;
 use super::state::leases::busy;
 
 impl Minister {
+    /// `None`: there is no president, or it has not agreed.
+    pub(super) async fn call_president<T, F>(
+        &self,
+        send: impl FnOnce(AdminClient, Context) -> F,
+    ) -> Option<T>
+    where
+        F: Future<Output = Result<Result<T, AdminError>, RpcError>>,
+    {
+        let node = &self.member.context;
+        let president = node.cluster_log.president()?;
+        let target = Target::node(president, node.map.borrow().address(president)?);
+        Box::pin(node.peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, send)).await.ok()?.ok()
+    }
+
     /// Any failure is [`Refusal::Busy`]: the refusal of another ministry would mislead a client of this one.
     pub(super) fn call_minister<T, F>(
         &self,

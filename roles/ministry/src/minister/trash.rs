@@ -1,13 +1,75 @@
-//! The minister's part of the trash: what expiry must keep, and the recall before a restore.
+//! The minister's part of the trash: what expiry must keep, evictions, and the recall before a restore.
 
+use std::collections::BTreeSet;
+
+use ministry_namespace::Command;
 use ministry_types::inode_set::InodeSet;
-use ministry_types::{InodeId, mutant};
+use ministry_types::volumes::VolumeId;
+use ministry_types::{InodeId, Timestamp, mutant};
 use ministry_wire::minister::Refusal;
+use ministry_wire::volumes::TaskReply;
 
 use super::Minister;
 use super::state::leases::busy;
+use super::state::trash_shares::Premises;
+
+/// Records of the trash that one log entry deletes.
+const EVICTED_AT_ONCE: usize = 256;
 
 impl Minister {
+    pub(super) fn trash_premises(&self) -> Premises {
+        Premises::new(&self.member.context.map.borrow(), self.member.ministry)
+    }
+
+    pub(super) fn measure_trash(&self, named: &BTreeSet<VolumeId>) -> Result<TaskReply, Refusal> {
+        let shares = self.state.trash.get(&self.trash_premises(), named);
+        if shares.is_none() {
+            self.member.machine.trash_changed.notify_one();
+        }
+        shares.map(TaskReply::Trash).ok_or_else(busy)
+    }
+
+    /// Expires files as if it were `time`. So one that was restored and removed again meanwhile stays. Cancel safe.
+    pub(super) async fn evict_trash(
+        &self,
+        files: Vec<InodeId>,
+        time: Timestamp,
+    ) -> Result<TaskReply, Refusal> {
+        let keys = self.scan(move |namespace, state| {
+            let mut keys = Vec::new();
+            for file in files {
+                keys.extend(namespace.eviction_keys(state, file, EVICTED_AT_ONCE)?);
+            }
+            Ok(keys)
+        });
+        for keys in keys.await?.chunks(EVICTED_AT_ONCE) {
+            self.check_orphan_backlog().map_err(|_| busy())?;
+            let keys = keys.to_vec();
+            self.member.command(&Command::ExpireTrash { epoch: self.epoch, time, keys }).await?;
+        }
+        Ok(TaskReply::Done)
+    }
+
+    /// Returns the bound of the trash of a directory. A client learns only those within its volume. Cancel safe.
+    pub async fn trash_bound(
+        &self,
+        directory: InodeId,
+        granted: VolumeId,
+    ) -> Result<Option<u64>, Refusal> {
+        let map = self.member.context.map.borrow().clone();
+        if map.ownership.owner(directory) != Some(self.member.ministry) {
+            return Err(self.member.not_owner(directory));
+        }
+        let volume =
+            self.scan(move |namespace, state| namespace.volume_of(state, directory)).await?;
+        if !map.volumes.contains(granted, volume) {
+            return Err(Refusal::Denied(ministry_types::FsError::PermissionDenied));
+        }
+        let bound =
+            map.volumes.trash_of(volume).and_then(|of| map.retention.trash_bounds.get(&of.id));
+        Ok(bound.map(|bound| bound.max_bytes))
+    }
+
     /// Returns those removed directories of this ministry that lead to names in the trash. Cancel safe.
     pub async fn trash_holders(&self, directories: Vec<InodeId>) -> Result<Vec<InodeId>, Refusal> {
         self.linearize().await?;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ministry_namespace::{Command, CommandReply, Namespace, VolumeStep};
-use ministry_transport::{Service, Target};
 use ministry_types::check::{Link, Probe, Probed};
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
@@ -55,12 +54,9 @@ impl Minister {
     }
 
     pub(super) async fn request_volumes(&self, request: VolumeRequest) -> Option<VolumeStatus> {
-        let node = &self.member.context;
-        let president = node.cluster_log.president()?;
-        let target = Target::node(president, node.map.borrow().address(president)?);
         let send =
             |admin: AdminClient, context| async move { admin.volume(context, request).await };
-        Box::pin(node.peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, send)).await.ok()?.ok()
+        self.call_president(send).await
     }
 
     /// Carries out a task of the president. Cancel safe.
@@ -85,6 +81,8 @@ impl Minister {
             VolumeTask::Label(since, batch) => {
                 self.label(since, batch).await.map(TaskReply::Labelled)
             }
+            VolumeTask::MeasureTrash(named) => self.measure_trash(&named),
+            VolumeTask::EvictTrash(files, time) => Box::pin(self.evict_trash(files, time)).await,
             VolumeTask::Dissolve(since, from) => {
                 let found = self
                     .scan(move |namespace, state| namespace.labels_to_dissolve(state, since, from));

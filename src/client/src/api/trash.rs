@@ -3,17 +3,22 @@
 //! These calls have no deadline, but each of their requests has. They can be dropped and repeated.
 
 mod leftovers;
+mod rehearsal;
 mod restore;
 mod walk;
 mod work_files;
 
 use futures::future::try_join_all;
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::trash::TrashChange;
 use ministry_types::{Caller, FileKind, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 
 use super::client::Client;
-use walk::{CHANGES_AT_ONCE, Directory, Removed, Walk};
+use crate::cluster::deadline::timed;
+use crate::cluster::retry::{Attempt, Backoff, Refused};
+use rehearsal::Rehearsal;
+use walk::{CHANGES_AT_ONCE, Removed, Walk};
 
 /// Selects removed names.
 #[derive(Debug, Clone)]
@@ -106,13 +111,48 @@ impl Client {
         to: Option<&[u8]>,
         report: &mut (dyn FnMut(TrashEvent) + Send),
     ) -> Result<(), FsError> {
-        let walk = Walk::new(self, caller, filter, report);
-        let to = match to {
-            Some(path) => Some(Directory::at(self.resolve(caller, path).await?.inode, path)),
-            None => None,
+        Walk::new(self, caller, filter, report).restore_all(to).await
+    }
+
+    /// Reports what [`Client::restore_trash`] would do, and changes nothing. It does not foresee a full quota.
+    pub async fn preview_trash_restore(
+        &self,
+        caller: &Caller,
+        filter: &TrashFilter,
+        to: Option<&[u8]>,
+        report: &mut (dyn FnMut(TrashEvent) + Send),
+    ) -> Result<(), FsError> {
+        let mut walk = Walk::new(self, caller, filter, report);
+        walk.rehearsal = Some(Rehearsal::default());
+        walk.restore_all(to).await
+    }
+
+    /// Returns the bytes that the trash of a directory may hold. `None`: it has no bound, or there is no trash.
+    pub async fn trash_bound(&self, directory: InodeId) -> Result<Option<u64>, FsError> {
+        let (ministries, mut backoff) = (&self.core.metadata.sessions.ministries, Backoff::new());
+        let ask = |_| async move {
+            loop {
+                let owner = ministries.owner(directory).ok_or(FsError::Stale)?;
+                let attempt =
+                    ministries.attempt_since(
+                        WIRE_VERSION_OF_LEVEL_4,
+                        owner,
+                        |client, context| async move {
+                            client.trash_bound(context, owner, directory).await
+                        },
+                    );
+                match attempt.await {
+                    Attempt::Done(bound) => return Ok(bound),
+                    Attempt::NotDone(Refused::Denied(FsError::NotSupported)) => return Ok(None),
+                    Attempt::NotDone(Refused::Denied(error)) => return Err(error),
+                    Attempt::NotDone(refused) => {
+                        ministries.after_refusal(refused, &mut backoff).await
+                    }
+                    Attempt::Unknown(doubt) => ministries.after_doubt(doubt, &mut backoff).await,
+                }
+            }
         };
-        let tops = walk.restore_path(to).await?;
-        walk.descend(tops, &|directory| Box::pin(walk.restore_entries(directory))).await
+        Box::pin(timed("quota", ask)).await
     }
 
     /// Removes the selected names for good. Needs root and an operator's certificate.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_types::FsError;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
+use ministry_types::format::{WIRE_VERSION_OF_LEVEL_3, WIRE_VERSION_OF_LEVEL_4};
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 
 use crate::cluster::deadline::timed;
@@ -30,6 +30,10 @@ impl SnapshotSource {
     pub fn ask(&self, query: SnapshotQuery) -> BoxFuture<'_, Result<SnapshotAnswer, FsError>> {
         let (ministries, inode, mut backoff) =
             (&self.ministries, query.routing_inode(), Backoff::new());
+        let since = match query {
+            SnapshotQuery::Hold { .. } => WIRE_VERSION_OF_LEVEL_4,
+            _ => WIRE_VERSION_OF_LEVEL_3,
+        };
         Box::pin(timed("snapshot", move |_| async move {
             loop {
                 let attempt = match ministries.owner(inode) {
@@ -38,7 +42,7 @@ impl SnapshotSource {
                     Some(ministry) => {
                         let query = query.clone();
                         let attempt = ministries.attempt_since(
-                            WIRE_VERSION_OF_LEVEL_3,
+                            since,
                             ministry,
                             |client, context| async move {
                                 client.snapshot(context, ministry, query).await

@@ -39,6 +39,22 @@ impl SnapshotView {
         self.snapshot().volume.root()
     }
 
+    /// Keeps its schedule from deleting it for 50 to 60 minutes. Repeat the call to hold it longer. `holder` is a random
+    /// number that tells this reader from others. Below feature level 4, it fails with [`FsError::NotSupported`].
+    pub async fn hold(&self, holder: u64) -> Result<(), FsError> {
+        self.set_hold(holder, true).await
+    }
+
+    /// Ends that hold.
+    pub async fn release(&self, holder: u64) -> Result<(), FsError> {
+        self.set_hold(holder, false).await
+    }
+
+    async fn set_hold(&self, holder: u64, is_held: bool) -> Result<(), FsError> {
+        let (id, root) = (self.snapshot().id, self.root());
+        self.source().ask(SnapshotQuery::Hold { id, root, holder, is_held }).await.map(drop)
+    }
+
     async fn query(&self, caller: &Caller, query: Query) -> Result<Answer, FsError> {
         let caller = self.source().ministries.grant().ids.caller(caller).into_owned();
         match self.source().ask(SnapshotQuery::At(self.snapshot().id, caller, query)).await? {

@@ -46,6 +46,11 @@ struct Setup {
     reply: Vec<u8>,
 }
 
+/// Returns the snapshot that a mount shows.
+pub(super) fn snapshot_of(connection: &Connection) -> Option<Snapshot> {
+    connection::decode::<Setup>(&connection.setup).ok()?.snapshot
+}
+
 /// A mount that is ready, but reads no requests yet and changes nothing.
 #[derive(Debug)]
 pub struct Standby {

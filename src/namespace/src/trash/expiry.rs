@@ -1,13 +1,16 @@
 //! Finds and deletes the records of the trash that have expired.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_types::kv::{KvError, KvRead};
-use ministry_types::trash::TrashedName;
+use ministry_types::trash::{TrashShare, TrashedName};
+use ministry_types::volumes::VolumeId;
 use ministry_types::{FileKind, InodeId, Timestamp, mutant};
 
+use super::census::Census;
 use super::{RestoredRecord, later};
 use crate::keys::{Keys, Kind};
 use crate::records::{Ruled, Work, read_number, read_value};
@@ -33,6 +36,7 @@ pub struct TrashScan {
     /// Whether all records are read.
     pub has_ended: bool,
     next: Vec<u8>,
+    census: Census,
 }
 
 /// A record whose time has passed.
@@ -49,6 +53,11 @@ pub struct DueRecord {
 impl TrashScan {
     fn note_due(&mut self, at: Timestamp) {
         self.earliest = Some(self.earliest.map_or(at, |earliest| earliest.min(at)));
+    }
+
+    /// Returns, once, what a scan that has ended has found of each volume.
+    pub fn take_shares(&mut self) -> BTreeMap<VolumeId, TrashShare> {
+        std::mem::take(&mut self.census).end()
     }
 
     /// Notes a record that is to be deleted. `apply` may skip it, so another scan must follow.
@@ -130,7 +139,7 @@ impl Namespace {
                 return Ok(ControlFlow::Break(()));
             }
             scan.records += 1;
-            let Some((kind, _)) = self.keys.subject(key) else {
+            let Some((kind, subject)) = self.keys.subject(key) else {
                 return Ok(ControlFlow::Continue(()));
             };
             match expiry_of(kind, key, value)? {
@@ -140,7 +149,13 @@ impl Namespace {
                 }
                 Some(expires) => {
                     scan.note_due(expires);
-                    scan.names += u64::from(kind == Kind::Trash);
+                    if kind == Kind::Trash {
+                        scan.names += 1;
+                        let removed = read_value::<TrashedName>(key, value)?.removed;
+                        scan.census.note_name(key, subject, removed)?;
+                    } else if kind == Kind::TrashBacklink {
+                        scan.census.note_backlink(self.records(state), (key, subject), expires)?;
+                    }
                 }
                 None if kind == Kind::Retained => {
                     scan.bytes = scan.bytes.saturating_add(read_value(key, value)?)

@@ -10,6 +10,7 @@
 //!
 //! The two records of a name expire independently. A restore needs both. Those of a directory stay while it has removed names.
 
+mod census;
 mod expiry;
 mod keep;
 mod restore;

@@ -108,7 +108,7 @@ fn of_clocks(health: &ClusterHealth, found: &mut Findings) {
 }
 
 /// Returns a time in its largest unit, rounded.
-fn span(seconds: u64) -> String {
+pub(super) fn span(seconds: u64) -> String {
     let units = [(24 * 3600, "days"), (3600, "hours"), (60, "minutes")];
     let (unit, name) =
         units.into_iter().find(|(unit, _)| seconds >= 2 * unit).unwrap_or((1, "seconds"));

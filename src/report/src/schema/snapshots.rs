@@ -11,6 +11,8 @@ pub struct SnapshotsOut {
     pub schedules: Vec<ScheduleOut>,
     /// Why the last attempt to take any snapshot has failed, if it has.
     pub last_failure: Option<String>,
+    /// The snapshots that the new schedule deletes with its next one, and that the old one would have kept.
+    pub expiring: Vec<SnapshotOut>,
 }
 
 /// A snapshot.
@@ -32,6 +34,16 @@ pub struct SnapshotOut {
     pub pinned: bool,
     /// The cluster was revived since, so it can show data of another time.
     pub doubtful: bool,
+}
+
+/// `snapshot create`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct CreatedSnapshotOut {
+    /// The snapshot with that name.
+    #[serde(flatten)]
+    pub snapshot: SnapshotOut,
+    /// It is an earlier one, and none was taken.
+    pub existed: bool,
 }
 
 /// The schedule of a volume.

@@ -81,6 +81,8 @@ pub struct ForgottenOut {
     pub directory: String,
     /// The folder in which kept versions stay.
     pub kept: Option<String>,
+    /// The file with the excluded patterns, which apply again to the next pairing.
+    pub exclude: Option<String>,
 }
 
 /// `edit`.
@@ -92,4 +94,6 @@ pub struct EditOut {
     pub outcome: &'static str,
     /// The local path of a copy that was kept.
     pub copy: Option<String>,
+    /// The folder of the copy, if that was kept.
+    pub folder: Option<String>,
 }

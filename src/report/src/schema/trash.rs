@@ -9,6 +9,8 @@ pub struct TrashPolicyOut {
     pub path: String,
     /// How long removed names are kept. `null`: as in the enclosing volume.
     pub keep_seconds: Option<u64>,
+    /// The space that they may take on one replica. `null`: its own trash has no bound.
+    pub max_bytes: Option<u64>,
 }
 
 /// `trash list`, `trash restore` and `trash purge`.

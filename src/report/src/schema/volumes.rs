@@ -28,4 +28,8 @@ pub struct VolumeOut {
     pub limit_files: Option<u64>,
     /// How long its trash keeps removed names. `null`: as in the volume around it.
     pub keep_seconds: Option<u64>,
+    /// The bound of its own trash.
+    pub trash_max_bytes: Option<u64>,
+    /// What that trash takes on one replica. Only `volume list` measures it, from feature level 4 on.
+    pub trash_bytes: Option<u64>,
 }

@@ -36,7 +36,9 @@ impl Job for TrashExpiry<'_> {
     const RETRY: Option<Backoff> = Some(Backoff::fixed(PAUSE));
 
     async fn step(&mut self) -> Result<Step, Failure> {
-        let scan = self.expire_trash().await?;
+        let premises = self.minister.trash_premises();
+        let mut scan = self.expire_trash().await?;
+        self.minister.state.trash.publish(premises, scan.take_shares());
         self.report(scan);
         Ok(Step::Done)
     }

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use ministry_namespace::grants::{Need, Needs, Reach};
 use ministry_namespace::{Namespace, QueryRefusal};
 use ministry_types::capabilities::{Capability, DataAccess};
+use ministry_types::format::FeatureLevel;
 use ministry_types::grants::Grant;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::operations::{AccessTimes, Answer, Query};
+use ministry_types::retention::RetentionChange;
 use ministry_types::routing::Routing;
 use ministry_types::snapshots::{NamePlace, Snapshot, SnapshotId};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Caller, FsError, InodeId, MapVersion, SessionId, mutant};
+use ministry_wire::admin::AdminClient;
 use ministry_wire::minister::Refusal;
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 
@@ -39,6 +42,7 @@ impl Minister {
             | SnapshotQuery::Slots(id, _)
             | SnapshotQuery::Capability(id, _)
             | SnapshotQuery::Changes(id, ..)
+            | SnapshotQuery::Hold { id, .. }
             | SnapshotQuery::Name { id, .. } => *id,
         };
         let Some(row) = map.snapshots.rows.get(&id) else {
@@ -54,6 +58,10 @@ impl Minister {
         if let SnapshotQuery::Changes(_, new, from) = *query {
             return Box::pin(self.changes_since(&map, row, new, from)).await;
         }
+        if let SnapshotQuery::Hold { holder, is_held, .. } = *query {
+            let change = if is_held { RetentionChange::Hold } else { RetentionChange::Release };
+            return Box::pin(self.request_hold(&map, change(id, holder))).await;
+        }
         let reader = Reader { namespace: self.member.machine.namespace(), row, grant, sign };
         loop {
             match self.read_served(inode, |state| reader.answer(state, query))? {
@@ -62,6 +70,22 @@ impl Minister {
                 Served::Frozen => self.await_thaw().await?,
             }
         }
+    }
+
+    /// Passes a hold on to the president, whom only nodes and operators may ask.
+    async fn request_hold(
+        &self,
+        map: &Routing,
+        change: RetentionChange,
+    ) -> Result<Answered, Refusal> {
+        if map.level < FeatureLevel::RETENTION {
+            return Ok(Err(FsError::NotSupported));
+        }
+        let send = |admin: AdminClient, context| async move {
+            admin.retention(context, Some(change)).await
+        };
+        // If the snapshot was just deleted, the next map shows that.
+        self.call_president(send).await.map(|_| Ok(SnapshotAnswer::Held)).ok_or_else(busy)
     }
 
     async fn changes_since(

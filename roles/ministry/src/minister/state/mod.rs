@@ -18,6 +18,7 @@ pub mod referrals;
 pub mod removal_bursts;
 pub mod sessions;
 pub mod tenures;
+pub mod trash_shares;
 pub mod unlogged;
 pub mod writers;
 
@@ -85,6 +86,8 @@ pub(super) struct ReignState {
     pub feed: FeedState,
     /// The volume whose snapshot is being taken.
     pub hold: hold::Hold,
+    /// What the trash holds of each volume.
+    pub trash: trash_shares::TrashShares,
     /// The reign.
     pub reign: ReignId,
 }
@@ -111,6 +114,7 @@ impl ReignState {
             migration: MigrationState::default(),
             feed: FeedState::default(),
             hold: hold::Hold::default(),
+            trash: trash_shares::TrashShares::default(),
             dealer: dealer::Dealer::default(),
             referrals: Referrals::default(),
             claims: ClaimTable::default(),

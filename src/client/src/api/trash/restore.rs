@@ -27,8 +27,31 @@ enum Verdict {
 }
 
 impl Walk<'_> {
+    pub async fn restore_all(&self, to: Option<&[u8]>) -> Result<(), FsError> {
+        let to = match to {
+            Some(path) => {
+                Some(Directory::at(self.client.resolve(self.caller, path).await?.inode, path))
+            }
+            None => None,
+        };
+        let tops = self.restore_path(to).await?;
+        self.descend(tops, &|directory| Box::pin(self.restore_entries(directory))).await
+    }
+
+    /// Returns which of the versions of a name to restore, the newest being the last. A directory that has never lost a name
+    /// yields to an earlier one that has.
+    async fn best_version(&self, versions: &[(Vec<Removed>, Removed)]) -> usize {
+        let directories = versions.iter().enumerate().rev();
+        for (at, (_, name)) in directories.take_while(|(_, (_, name))| name.directory().is_some()) {
+            if !self.filter.skips_leftovers || self.has_trash(name.id.inode).await.unwrap_or(true) {
+                return at;
+            }
+        }
+        versions.len() - 1
+    }
+
     /// Restores the path of the filter itself. Returns the directories in which to go on.
-    pub async fn restore_path(&self, to: Option<Directory>) -> Result<Vec<Directory>, FsError> {
+    async fn restore_path(&self, to: Option<Directory>) -> Result<Vec<Directory>, FsError> {
         let (mut tops, mut candidates) = (Vec::new(), Vec::new());
         for Version { directory, mut removed, .. } in self.versions().await? {
             match removed.pop() {
@@ -38,10 +61,11 @@ impl Walk<'_> {
             }
         }
         candidates.sort_by_key(|(_, name)| name.record.removed);
-        let Some((above, mut name)) = candidates.pop() else {
+        if candidates.is_empty() {
             return if tops.is_empty() { Err(FsError::NotFound) } else { Ok(tops) };
-        };
-        // An older directory of this name may have the files that are wanted.
+        }
+        let (above, mut name) = candidates.remove(self.best_version(&candidates).await);
+        // Another directory of this name may have the files that are wanted.
         let older = candidates.iter().filter(|(_, older)| older.directory().is_some());
         older.for_each(|(_, older)| self.report_skipped(older));
         let parent = match to {
@@ -264,6 +288,9 @@ impl Walk<'_> {
     ) -> Result<bool, FsError> {
         let (id, name) = (removed.id, removed.record.name.clone());
         let restored = async {
+            if let Some(rehearsal) = &self.rehearsal {
+                return Box::pin(rehearsal.restore(self, removed, parent)).await;
+            }
             let has_bytes = removed.record.kind == FileKind::Regular;
             let usage = Usage::new(if has_bytes { removed.size } else { 0 }, 1);
             let charge = |_| self.client.core.metadata.charge(parent, usage);

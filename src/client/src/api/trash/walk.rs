@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::leftovers::Removal;
+use super::rehearsal::Rehearsal;
 use super::{TrashEntry, TrashEvent, TrashFilter};
 use crate::api::client::Client;
 use crate::cluster::deadline::timed;
@@ -81,11 +82,13 @@ pub(super) struct Version {
 /// One call on the trash.
 pub(super) struct Walk<'a> {
     pub client: &'a Client,
-    caller: &'a Caller,
+    pub caller: &'a Caller,
     pub filter: &'a TrashFilter,
     report: Mutex<Box<dyn FnMut(TrashEvent) + Send + 'a>>,
     /// Taken before a change's deadline begins.
     changes: Semaphore,
+    /// If set, a restore changes nothing.
+    pub rehearsal: Option<Rehearsal>,
 }
 
 impl<'a> Walk<'a> {
@@ -96,7 +99,14 @@ impl<'a> Walk<'a> {
         report: &'a mut (dyn FnMut(TrashEvent) + Send),
     ) -> Walk<'a> {
         let changes = Semaphore::new(CHANGES_AT_ONCE);
-        Walk { client, caller, filter, report: Mutex::new(Box::new(report)), changes }
+        Walk {
+            client,
+            caller,
+            filter,
+            report: Mutex::new(Box::new(report)),
+            changes,
+            rehearsal: None,
+        }
     }
 
     pub fn selects(&self, name: &Removed) -> bool {
@@ -205,7 +215,7 @@ impl<'a> Walk<'a> {
     ) -> Result<Option<(InodeId, FileKind)>, FsError> {
         Ok(match self.query(Query::Lookup { parent, name: name.to_vec() }).await? {
             Some(Answer::Entry { inode, kind, .. }) => Some((inode, kind)),
-            _ => None,
+            _ => self.rehearsal.as_ref().and_then(|planned| planned.lookup(parent, name)),
         })
     }
 
@@ -219,7 +229,8 @@ impl<'a> Walk<'a> {
 
     /// Returns the existing directories in a directory.
     pub async fn subdirectories(&self, of: &Directory) -> Result<Vec<Directory>, FsError> {
-        let (mut found, mut after) = (Vec::new(), Some(0));
+        let mut found = self.rehearsal.as_ref().map_or(Vec::new(), |planned| planned.leave(of));
+        let mut after = Some(0);
         let (inode, entries_max, access) =
             (of.inode, LISTING_ENTRIES_MAX as u32, AccessTimes::Never);
         let list = |after| Query::List { inode, after, entries_max, attributes: false, access };

@@ -584,4 +584,13 @@ impl Ministry for Node {
     async fn inherit(self, _: Context, _: InheritRequest) -> Result<Vec<InodeId>, Refusal> {
         Ok(Vec::new())
     }
+
+    async fn trash_bound(
+        self,
+        _: Context,
+        _: MinistryId,
+        _: InodeId,
+    ) -> Result<Option<u64>, Refusal> {
+        Ok(None)
+    }
 }

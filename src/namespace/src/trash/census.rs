@@ -1,0 +1,141 @@
+//! Finds out during a scan what the trash holds of each volume, and which files a bound would take first.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::trash::{Evictable, TrashId, TrashShare, TrashedName};
+use ministry_types::volumes::VolumeId;
+use ministry_types::{InodeId, Timestamp};
+
+use crate::keys::{self, Keys, Kind};
+use crate::records::{Records, read_number};
+use crate::{Namespace, hash_of_cookie};
+
+/// Number of files that a census names, and the least for each volume.
+const NAMED: usize = 16_384;
+const NAMED_MIN: usize = 32;
+/// Number of names with several versions that it remembers. The versions of further ones go by their age.
+const VERSIONED_MAX: usize = 1 << 16;
+
+/// A directory, and the hash of a name in it.
+type Name = (InodeId, u64);
+
+/// The state of a scan, which passes all names in their order, and then all backlinks.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Census {
+    shares: BTreeMap<VolumeId, TrashShare>,
+    /// The newest version of each name that has several.
+    newest: BTreeMap<Name, InodeId>,
+    /// The name that is being passed, with its newest version so far.
+    name: Option<(Name, (Timestamp, InodeId))>,
+    /// The file whose backlinks are being passed.
+    file: Option<(VolumeId, Evictable)>,
+}
+
+/// Returns the two numbers with which the key of a name or of a backlink ends.
+fn last_two(key: &[u8]) -> Result<(u64, u64), KvError> {
+    Ok((keys::number_before_last(key).unwrap_or(0), read_number(key)?))
+}
+
+fn id_of_backlink(key: &[u8], inode: InodeId) -> Result<TrashId, KvError> {
+    last_two(key).map(|(directory, cookie)| TrashId {
+        directory: InodeId(directory),
+        cookie,
+        inode,
+    })
+}
+
+impl Census {
+    pub(super) fn note_name(
+        &mut self,
+        key: &[u8],
+        directory: InodeId,
+        removed: Timestamp,
+    ) -> Result<(), KvError> {
+        let (cookie, inode) = last_two(key)?;
+        let (name, mut version) = ((directory, hash_of_cookie(cookie)), (removed, InodeId(inode)));
+        if let Some((_, other)) = self.name.filter(|(last, _)| *last == name) {
+            version = version.max(other);
+            if self.newest.len() < VERSIONED_MAX || self.newest.contains_key(&name) {
+                self.newest.insert(name, version.1);
+            }
+        }
+        self.name = Some((name, version));
+        Ok(())
+    }
+
+    pub(super) fn note_backlink(
+        &mut self,
+        records: Records<'_>,
+        (key, inode): (&[u8], InodeId),
+        expires: Timestamp,
+    ) -> Result<(), KvError> {
+        // The two owners of a frozen file would both count it.
+        if !records.is_evictable(inode)? || records.has_frozen([&inode])? {
+            return Ok(());
+        }
+        let (id, volume) = (id_of_backlink(key, inode)?, records.volume_of(inode)?);
+        let removed = match records.read::<TrashedName>(&records.keys.trash(id))? {
+            Some(name) => name.removed,
+            // Another ministry has the directory.
+            None => {
+                let policy = records.chain_of(volume)?.iter().find_map(|of| of.settings.trash());
+                Timestamp(
+                    expires.0.saturating_sub(policy.map_or(0, |of| of.keep.as_nanos() as i64)),
+                )
+            }
+        };
+        let newest = self.newest.get(&(id.directory, hash_of_cookie(id.cookie)));
+        let is_last_version = newest.is_none_or(|newest| *newest == inode);
+        if let Some((_, file)) = self.file.as_mut().filter(|(_, file)| file.inode == inode) {
+            file.is_last_version |= is_last_version;
+            (file.removed, file.expires) = (file.removed.max(removed), file.expires.max(expires));
+            return Ok(());
+        }
+        self.count_file();
+        // Each takes room in the ministry, however small it is.
+        let bytes =
+            records.read(&records.keys.retained(inode))?.unwrap_or(0).max(BLOCK_BYTES as u64);
+        self.file = Some((volume, Evictable { is_last_version, removed, expires, inode, bytes }));
+        Ok(())
+    }
+
+    fn count_file(&mut self) {
+        let Some((volume, file)) = self.file.take() else { return };
+        let max = (NAMED / self.shares.len().max(1)).max(NAMED_MIN);
+        self.shares.entry(volume).or_default().add(file, max);
+    }
+
+    pub(super) fn end(mut self) -> BTreeMap<VolumeId, TrashShare> {
+        self.count_file();
+        self.shares
+    }
+}
+
+impl Records<'_> {
+    /// A directory is the way to other names. A file that has a name or is open would keep its space.
+    fn is_evictable(&self, inode: InodeId) -> Result<bool, KvError> {
+        Ok(self.is_retained(inode)? && self.inode_here(inode)?.is_some_and(|of| !of.is_directory()))
+    }
+}
+
+impl Namespace {
+    /// Returns the keys for [`crate::Command::ExpireTrash`] that take a file out of the trash, at most about `max`.
+    pub fn eviction_keys(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+        max: usize,
+    ) -> Result<Vec<Bytes>, KvError> {
+        let (records, mut keys) = (self.records(state), Vec::new());
+        if records.is_evictable(inode)? {
+            for key in records.present(Kind::TrashBacklink, inode, max.div_ceil(2))? {
+                keys.push(Keys::portable(&self.keys.trash(id_of_backlink(&key, inode)?)));
+                keys.push(Keys::portable(&key));
+            }
+        }
+        Ok(keys)
+    }
+}
