@@ -72,6 +72,7 @@ impl Checkout {
             .map_err(failed)?;
         let local = LocalTree::new(folder.path()).map_err(failed)?;
         ensure_at_rest(cluster, name).await?;
+        cluster.ensure_replaceable(name).await?;
         for _ in 0..ATTEMPTS {
             let mut original = None;
             if let Some(seen) = regular(cluster, name).await? {
@@ -157,6 +158,12 @@ impl Checkout {
             Err(error) => Err(error),
             Ok(()) => cluster.sync(&[]).await.at(cluster.name(), top()).map(|()| true),
         }
+    }
+
+    /// Returns whether its folder has, or may have, any other name. Editors save further files and recovery data there.
+    pub async fn has_company(&self) -> bool {
+        let names = self.local.list(top()).await;
+        names.map_or(self.folder.path().exists(), |names| names.iter().any(|of| of != self.name))
     }
 
     /// Leaves the copy on the disk, and returns its path.

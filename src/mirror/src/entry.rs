@@ -16,8 +16,9 @@ pub const STATE_FOLDER: &str = ".ministry-mirror";
 /// The unit of hashing.
 pub const BLOCK_BYTES: u64 = 4 << 20;
 
-/// The mark in [`Id::device`].
+/// The marks in [`Id::device`].
 pub const MOUNT_ROOT: u64 = 1 << 63;
+pub const SUBVOLUME: u64 = 1 << 62;
 
 /// A SHA-256.
 pub type Hash = [u8; 32];
@@ -39,7 +40,7 @@ pub fn content_hash(size: u64, blocks: &Blocks) -> Hash {
 #[non_exhaustive]
 pub struct Id {
     /// 0 for the file system of the top, whose number may change with each boot. The highest bit marks the root of a mount
-    /// below the top.
+    /// below the top, and the next one any other subvolume of btrfs.
     pub device: u64,
     /// The inode number.
     pub inode: u64,

@@ -74,6 +74,11 @@ pub enum Error {
     /// More files would be deleted than is allowed.
     #[error("{0} files would be deleted: check the source, then repeat with --max-delete {0}")]
     TooManyDeletions(u64),
+    /// The target has a later state than this snapshot.
+    #[error(
+        "the target has a later state than the {0}: take a new snapshot, or give --allow-older"
+    )]
+    Older(String),
     /// The changes of the source cannot be followed.
     #[error("cannot follow the source: {0}")]
     Feed(io::Error),
@@ -98,6 +103,14 @@ impl Error {
     pub fn is_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         matches!(self, Error::Io(_, _, error) if matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
+
+    /// Names the path that the user knows in place of a temporary one.
+    pub(crate) fn about(self, path: &Path) -> Error {
+        match self {
+            Error::Io(tree, _, error) => Error::Io(tree, path.to_owned(), error),
+            other => other,
+        }
     }
 
     /// Returns the affected path if the run can continue with the others.

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crc32c::crc32c;
+use ministry_types::Timestamp;
 use ministry_types::text::PathText;
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::consume_budget;
@@ -108,6 +109,17 @@ impl Index {
 
     pub fn get(&self, path: &Path) -> Result<Option<Record>> {
         Ok(self.find(path)?.and_then(|frame| frame.record))
+    }
+
+    /// Returns the latest `ctime` of any original. It reads all records.
+    pub fn newest_change(&self) -> Result<Option<Timestamp>> {
+        let mut newest = None;
+        for (_, position) in &self.by_path {
+            let record =
+                self.frame(u64::from(*position) * ALIGNMENT)?.and_then(|frame| frame.record);
+            newest = newest.max(record.map(|record| record.source.ctime));
+        }
+        Ok(newest)
     }
 
     /// Returns the copies of an object of the source, the newest first.

@@ -7,12 +7,16 @@
 //! A file is replaced by a rename, when its copy is durable. So a restore can be dropped at any time, and repeated.
 
 mod files;
+mod rights;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ministry_types::Caller;
 use parking_lot::Mutex;
 
 use crate::copy::content::Buffers;
@@ -21,8 +25,9 @@ use crate::error::{Locate, Result};
 use crate::manifest::Difference;
 use crate::mirror::settings;
 use crate::path_list::PathList;
+use crate::state_files::ensure_directory;
 use crate::tally::Tally;
-use crate::trees::{New, Tree};
+use crate::trees::{New, Setting, Tree};
 
 /// The files that share a sync.
 const BATCH_FILES: usize = 256;
@@ -33,12 +38,17 @@ pub struct Restore<'a> {
     source: &'a dyn Tree,
     target: &'a dyn Tree,
     tally: &'a Tally,
-    /// The target lets it set owners.
-    pub is_root: bool,
+    /// The user in whose name it changes the target. `None`: root, who may set owners.
+    pub user: Option<&'a Caller>,
+    /// If set, the objects other than directories that it replaces or removes move to their places below this path.
+    pub kept_at: Option<&'a Path>,
     /// If set, this gets the paths of the target that would change, and nothing does.
     pub preview: Option<&'a (dyn Fn(Difference<'_>) + Sync)>,
     /// Gets each directory of the source: its path in the target, and its inode number.
     pub on_directory: &'a (dyn Fn(&Path, u64) + Sync),
+    /// The path in the target that is restored.
+    top: PathBuf,
+    has_discarded: AtomicBool,
     buffers: Buffers,
     /// The first restored path of each file with several names.
     links: Mutex<BTreeMap<Id, PathBuf>>,
@@ -58,7 +68,10 @@ impl<'a> Restore<'a> {
             source,
             target,
             tally,
-            is_root: true,
+            user: None,
+            kept_at: None,
+            top: PathBuf::new(),
+            has_discarded: false.into(),
             preview: None,
             on_directory: &|_, _| {},
             buffers: Buffers::new(),
@@ -66,8 +79,10 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// Makes `to` in the target equal to `from` in the source, durably. Brings back the directories above it too.
-    pub async fn run(self, from: &Path, to: &Path) -> Result<()> {
+    /// Makes `to` in the target equal to `from` in the source, durably. Brings back the directories above it too. Returns
+    /// whether more of the earlier state is gone than times.
+    pub async fn run(mut self, from: &Path, to: &Path) -> Result<bool> {
+        to.clone_into(&mut self.top);
         let mut missing = Vec::new();
         let pair = self.pair(from.to_owned(), to.to_owned()).await?;
         for (from, to) in from.ancestors().zip(to.ancestors()).skip(1) {
@@ -87,7 +102,8 @@ impl<'a> Restore<'a> {
         for above in &missing {
             self.finish(above).await?;
         }
-        self.target.sync(&[]).await.at(self.target.name(), to)
+        self.target.sync(&[]).await.at(self.target.name(), to)?;
+        Ok(self.has_discarded.into_inner())
     }
 
     async fn pair(&self, from: PathBuf, to: PathBuf) -> Result<Pair> {
@@ -99,6 +115,8 @@ impl<'a> Restore<'a> {
 
     /// Counts a change. Returns whether it is to be made.
     fn announce(&self, path: &Path, change: &'static str, fields: &[&'static str]) -> bool {
+        self.has_discarded
+            .fetch_or(change == "removed" || fields == ["content"], Ordering::Relaxed);
         self.tally
             .with(|of| *if change == "removed" { &mut of.removed } else { &mut of.updated } += 1);
         self.preview.inspect(|report| report(Difference { path, change, fields })).is_none()
@@ -169,7 +187,12 @@ impl<'a> Restore<'a> {
 
     async fn adjust(&self, path: &Path, wanted: &Entry, is_new: bool) -> Result<()> {
         let found = self.target.describe(path).await.at(self.target.name(), path)?;
-        let settings = settings(&found, wanted, self.is_root);
+        let settings = match self.user {
+            Some(user) => rights::settings_of_user(user, &found, wanted, is_new),
+            None => settings(&found, wanted, true),
+        };
+        let discards = !is_new && settings.iter().any(|of| !matches!(of, Setting::Mtime(_)));
+        self.has_discarded.fetch_or(discards, Ordering::Relaxed);
         if !settings.is_empty() && (is_new || self.announce(path, "changed", &["attributes"])) {
             self.target.set(path, settings).await.at(self.target.name(), path)?;
         }
@@ -190,13 +213,37 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
+    /// Moves an object to [`Restore::kept_at`]. Returns `false` if it need not move.
+    async fn set_aside(&self, path: &Path) -> Result<bool> {
+        let Some((kept, below)) = self.kept_at.zip(path.strip_prefix(&self.top).ok()) else {
+            return Ok(false);
+        };
+        let mut place = kept.to_owned();
+        for name in below {
+            ensure_directory(self.target, &place).await?;
+            place.push(name);
+        }
+        match self.target.rename(path, &place).await {
+            // It cannot leave its volume, and has a copy.
+            Err(error)
+                if error.kind() == ErrorKind::CrossesDevices
+                    && self.target.stat(&place).await?.is_some() =>
+            {
+                Ok(false)
+            }
+            renamed => renamed.map(|()| true).at(self.target.name(), path),
+        }
+    }
+
     fn remove(&self, path: PathBuf) -> BoxFuture<'_, Result<()>> {
         async move {
             let Some(found) = self.target.stat(&path).await? else { return Ok(()) };
             if found.is_directory() {
                 self.remove_surplus(&path, &PathList::default()).await?;
             }
-            if self.announce(&path, "removed", &[]) {
+            if self.announce(&path, "removed", &[])
+                && (found.is_directory() || !self.set_aside(&path).await?)
+            {
                 self.target.remove(&path).await.at(self.target.name(), &path)?;
             }
             Ok(())

@@ -67,6 +67,10 @@ pub struct Draft {
 impl Transfer<'_> {
     /// After an error other than an outage, nothing is left.
     pub async fn run(self) -> Result<Draft> {
+        self.to
+            .ensure_replaceable(&self.temporary)
+            .await
+            .map_err(|error| error.about(self.path))?;
         let built = Box::pin(self.build()).await;
         if built.as_ref().is_err_and(|error| !error.is_outage()) {
             let _if_it_has_that_name = self.to.remove(&self.temporary).await;
@@ -79,21 +83,22 @@ impl Transfer<'_> {
         let reading =
             Reading::begin(self.from, &Entry::bare(self.origin.to_owned(), self.seen), self.tally)
                 .await?;
-        let (Entry { stat, target, .. }, changed) =
-            (&reading.entry, || Error::Changed(path.to_owned()));
+        let (stat, changed) = (reading.entry.stat, || Error::Changed(path.to_owned()));
         if stat.mode != self.seen.mode {
             return Err(changed());
         }
         let (mut blocks, mut settings) = (Blocks::new(), vec![Setting::Mtime(stat.mtime)]);
-        if stat.kind == FileKind::Symlink {
-            to.create(temporary, New::Symlink(target.clone())).await.at_live(to.name(), path)?;
+        if let Some(new) = New::like(&reading.entry) {
+            to.create(temporary, new).await.at_live(to.name(), path)?;
         } else {
             blocks = self.copy_content(&reading).await?;
-            settings.push(match (self.old, self.model) {
-                (Some(_), _) => Setting::Mode(self.mode),
-                (None, Some(model)) => Setting::ModeLike(self.mode, model),
-                (None, None) => Setting::FirstMode(self.mode),
-            });
+            if !to.adopt(temporary, path, self.mode).await.at_live(to.name(), path)? {
+                settings.push(match (self.old, self.model) {
+                    (Some(_), _) => Setting::Mode(self.mode),
+                    (None, Some(model)) => Setting::ModeLike(self.mode, model),
+                    (None, None) => Setting::FirstMode(self.mode),
+                });
+            }
         }
         to.set(temporary, settings).await.at_live(to.name(), path)?;
         let stat = match to.stat(temporary).await? {

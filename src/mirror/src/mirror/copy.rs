@@ -115,12 +115,7 @@ impl<'a> Copier<'a> {
             return Ok(());
         }
         let temporary = &job.names[0].temporary.insert(self.target.temporary(path)).clone();
-        let new = match job.entry.stat.kind {
-            FileKind::Regular => None,
-            FileKind::Symlink => Some(New::Symlink(job.entry.target.clone())),
-            kind => Some(New::Node(kind, job.entry.stat.rdev)),
-        };
-        match new {
+        match New::like(&job.entry) {
             Some(new) => self.target.tree.create(temporary, new).await.at(tree, path)?,
             None => {
                 self.build(temporary, &mut job.entry, reading.as_ref().map(|of| (of, first)), old)

@@ -205,7 +205,12 @@ impl<'r, 'a> Follower<'r, 'a> {
             match change.map_err(Error::Feed)? {
                 Change::Unknown | Change::Undone => scope = Scope::whole(),
                 Change::Object(id) => drop(objects.insert(id)),
-                Change::Name(directory, name) => {
+                Change::Unwatched(directory) => {
+                    for copy in index.copies(directory) {
+                        scope.add(&copy?.0, true);
+                    }
+                }
+                Change::Name(directory, name) | Change::Closed(directory, name) => {
                     for copy in index.copies(directory) {
                         let path = copy?.0.join(&name);
                         // A write through one hard link concerns all.

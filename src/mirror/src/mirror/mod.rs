@@ -11,6 +11,7 @@ mod case;
 mod copy;
 mod follow;
 mod known;
+mod moments;
 mod mounts;
 mod options;
 mod other_disks;

@@ -7,15 +7,16 @@ use std::path::Path;
 
 use super::known::Known;
 use super::target::Contents;
-use crate::entry::{Stat, parent, top};
+use crate::entry::{SUBVOLUME, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::index::Index;
 use crate::trees::Tree;
 
-/// Earlier releases did not mark mount points. Their records show those that lie directly in the file system of the top.
+/// Earlier releases did not mark mount points. Their records show those that lie directly in the file system of the top. A
+/// subvolume has another device too, but cannot be unmounted.
 pub fn is_mount_point(directory: &Stat, above: &Stat) -> bool {
-    directory.is_mount_root()
-        || (directory.is_directory() && directory.id.device != 0 && above.id.device == 0)
+    let is_other = directory.id.device != 0 && directory.id.device & SUBVOLUME == 0;
+    directory.is_mount_root() || (directory.is_directory() && is_other && above.id.device == 0)
 }
 
 /// Returns whether a mount point of the source has this copy, and no newer one.
@@ -43,6 +44,8 @@ pub async fn ensure_kept(
         Some((now, above)) if is_mount_point(&now, &above) => {
             known.has_disk(live, path).await || !is_empty(live, path).await?
         }
+        // Its record is from a release that took it for a mount point.
+        Some((now, _)) if now.id.device & SUBVOLUME != 0 => true,
         _ => has_moved(live, target.index, path).await?,
     };
     let has_copy = target.tree.stat(path).await?.is_some_and(|copy| copy.is_directory());

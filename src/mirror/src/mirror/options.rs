@@ -12,6 +12,10 @@ pub struct Options {
     pub checksum: bool,
     /// How many files a run may delete. Without it, only a source that is empty from the start is refused.
     pub max_delete: Option<u64>,
+    /// As [`Options::max_delete`], but an empty source is still refused.
+    pub delete_limit: Option<u64>,
+    /// Copies a snapshot although the target has a later state.
+    pub allows_older: bool,
     /// The interval at which a mirror that follows passes over the whole tree, and begins to count deletions again.
     pub rescan: Duration,
     /// Before the first pass, removes what a live source lacks. That frees space, but moved files are copied again.
@@ -30,6 +34,8 @@ impl Default for Options {
             adopt: false,
             checksum: false,
             max_delete: None,
+            delete_limit: None,
+            allows_older: false,
             rescan: Duration::from_hours(24),
             deletes_first: false,
             forgets_unmounted: false,

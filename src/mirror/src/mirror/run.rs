@@ -28,7 +28,7 @@ impl Options {
         Remover {
             source,
             tally,
-            limit: self.max_delete,
+            limit: self.deletion_limit(false),
             deleted: 0,
             forgets_unmounted: self.forgets_unmounted,
             one_file_system: self.one_file_system && source.live().is_some(),
@@ -45,7 +45,7 @@ impl Options {
 
     /// An empty source is more likely a missing mount than a wish.
     pub(super) fn deletion_limit(&self, is_source_empty: bool) -> Option<u64> {
-        self.max_delete.or(is_source_empty.then_some(0))
+        self.max_delete.or(is_source_empty.then_some(0)).or(self.delete_limit)
     }
 }
 
@@ -172,7 +172,7 @@ impl<'a> Run<'a> {
         let is_suspect = is_source_empty && !self.remover.known.has_top();
         self.remover.limit = self.mirror.options.deletion_limit(is_suspect);
         self.remover.remove_all(&mut self.target, surplus).boxed().await?;
-        self.remover.limit = self.mirror.options.max_delete;
+        self.remover.limit = self.mirror.options.deletion_limit(false);
         Ok(())
     }
 

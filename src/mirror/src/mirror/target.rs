@@ -8,8 +8,8 @@ use ministry_types::mutant;
 
 use super::attributes::{describe, settings, unsafe_bits};
 use super::options::Options;
-use super::signed;
 use super::source::Source;
+use super::{moments, signed};
 use crate::entry::{BLOCK_BYTES, Entry, STATE_FOLDER, Stat, as_bytes, as_path, parent, top};
 use crate::error::{Error, Locate, Result, is_absent, located};
 use crate::index::{Index, Key};
@@ -78,10 +78,10 @@ async fn ensure_usable(source: &Source, tree: &dyn Tree, adopt: bool) -> Result<
 /// Checks a target as a run would, and returns its index. Neither writes nor locks.
 pub async fn inspect(source: &Source, tree: &dyn Tree, options: &Options) -> Result<Index> {
     ensure_usable(source, tree, options.adopt).await?;
-    let failed = state_error(tree);
+    let (failed, mut is_mirror) = (state_error(tree), false);
     if tree.stat(MARKER.as_ref()).await?.is_some() {
         let marker = tree.open(MARKER.as_ref(), Open::Read).await.map_err(failed)?;
-        is_marked(tree, &*marker, source.origin(), options.adopt).await?;
+        is_mirror = is_marked(tree, &*marker, source.origin(), options.adopt).await?;
         check_mount(source, tree, options).await?;
         signed::check(source, tree).await?;
     }
@@ -89,7 +89,9 @@ pub async fn inspect(source: &Source, tree: &dyn Tree, options: &Options) -> Res
         return Index::new(Key::of_copy);
     }
     let stored = tree.open(INDEX.as_ref(), Open::Read).await.map_err(failed)?;
-    Ok(StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?.1)
+    let (_, index) = StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?;
+    moments::check(source, Contents { tree, index: &index }, options, is_mirror).await?;
+    Ok(index)
 }
 
 /// Locks a target, and returns its marker. Creates nothing in a foreign one.
@@ -184,13 +186,18 @@ impl<'a> Target<'a> {
             return Err(foreign_state(tree));
         }
         signed::check(source, tree).await?;
-        mark(tree, marker, source.origin(), options.adopt).await?;
+        let is_mirror = is_marked(tree, marker, source.origin(), options.adopt).await?;
+        if !is_mirror {
+            mark(tree, marker, source.origin()).await?;
+        }
         if let Some(record) = check_mount(source, tree, options).await? {
             state_files::replace(tree, MOUNT, record).await.map_err(failed)?;
         }
         let stored = open_or_create(tree, INDEX).await.map_err(failed)?;
         let (mut stored, index) = StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?;
         stored.trim(&index).await?;
+        moments::check(source, Contents { tree, index: &index }, options, is_mirror).await?;
+        moments::record(source, tree).await?;
         Ok(Target {
             tree,
             index,
@@ -318,11 +325,8 @@ async fn is_marked(tree: &dyn Tree, marker: &dyn File, origin: &str, adopt: bool
     }
 }
 
-/// Writes the source into the marker, unless that names another one.
-async fn mark(tree: &dyn Tree, marker: &dyn File, origin: &str, adopt: bool) -> Result<()> {
-    if is_marked(tree, marker, origin, adopt).await? {
-        return Ok(());
-    }
+/// Writes the source into the marker.
+async fn mark(tree: &dyn Tree, marker: &dyn File, origin: &str) -> Result<()> {
     let (failed, wanted) = (state_error(tree), marker_text(origin));
     marker.resize(0).await.map_err(failed)?;
     marker.write(0, wanted.into()).await.map_err(failed)?;

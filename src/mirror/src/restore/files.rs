@@ -1,14 +1,15 @@
 //! Restores everything but directories.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use ministry_types::FileKind;
 
 use super::{Pair, Restore};
 use crate::copy::content::{FILES_AT_ONCE, Reading};
-use crate::entry::{Blocks, Entry, parent};
+use crate::copy::draft::Hashed;
+use crate::copy::new_file::{Basis, NewFile};
+use crate::entry::{BLOCK_BYTES, Blocks, Entry, parent};
 use crate::error::{Locate, Result, is_absent};
 use crate::trees::{New, Open};
 
@@ -32,12 +33,7 @@ impl Restore<'_> {
         let mut fatal = Ok(());
         for (pair, mut result) in pairs.iter().zip(prepared) {
             if matches!(result, Ok(true)) {
-                result = self
-                    .target
-                    .rename(&pair.temporary(), &pair.to)
-                    .await
-                    .map(|()| true)
-                    .at(self.target.name(), &pair.to);
+                result = self.publish(pair).await.map(|()| true);
             }
             if result.as_ref().is_err_and(|error| !error.is_outage()) && self.preview.is_none() {
                 let _or_by_the_next_attempt = self.target.remove(&pair.temporary()).await;
@@ -47,6 +43,13 @@ impl Restore<'_> {
             fatal = fatal.and(self.tally.noted(result).map(drop));
         }
         fatal
+    }
+
+    async fn publish(&self, pair: &Pair) -> Result<()> {
+        if self.kept_at.is_some() && self.target.stat(&pair.to).await?.is_some() {
+            self.set_aside(&pair.to).await?;
+        }
+        self.target.rename(&pair.temporary(), &pair.to).await.at(self.target.name(), &pair.to)
     }
 
     /// Returns whether it has made a copy under the temporary name.
@@ -77,7 +80,7 @@ impl Restore<'_> {
         } else if !self.make_way(pair).await? {
             return Ok(false);
         }
-        self.copy(&reading, &pair.temporary(), to).await?;
+        self.copy(&reading, pair).await?;
         self.adjust(&pair.temporary(), &reading.entry, true).await.map(|()| true)
     }
 
@@ -104,6 +107,7 @@ impl Restore<'_> {
 
     /// Removes what no rename replaces. Returns `false` in a preview.
     async fn make_way(&self, pair: &Pair) -> Result<bool> {
+        self.target.ensure_replaceable(&pair.to).await?;
         if pair.found.is_some_and(|found| found.is_directory()) {
             self.remove(pair.to.clone()).await?;
         }
@@ -120,39 +124,21 @@ impl Restore<'_> {
         Ok(is_real)
     }
 
-    /// Errors name the path `to`.
-    async fn copy(&self, reading: &Reading<'_>, temporary: &Path, to: &Path) -> Result<()> {
-        let (Entry { stat, target, .. }, name) = (&reading.entry, self.target.name());
-        match stat.kind {
-            FileKind::Regular => {}
-            FileKind::Symlink => {
-                return self
-                    .target
-                    .create(temporary, New::Symlink(target.clone()))
-                    .await
-                    .at(name, to);
-            }
-            kind => {
-                return self
-                    .target
-                    .create(temporary, New::Node(kind, stat.rdev))
-                    .await
-                    .at(name, to);
-            }
+    /// Makes the copy under the temporary name. The blocks that the present file has too are not sent.
+    async fn copy(&self, reading: &Reading<'_>, pair: &Pair) -> Result<()> {
+        let (tree, temporary, to) = (self.target, &pair.temporary(), &*pair.to);
+        if let Some(new) = New::like(&reading.entry) {
+            return tree.create(temporary, new).await.at(tree.name(), to);
         }
-        let file = self.target.open(temporary, Open::Create).await.at(name, to)?;
-        let (mut last, mut end) = (Blocks::new(), 0);
-        while let Some(block) = reading.next_block(&last).await? {
-            last = [(block.number, block.hash)].into();
-            for (offset, data) in block.extents {
-                self.tally.sent(data.len() as u64);
-                end = offset + data.len() as u64;
-                file.write(offset, data).await.at(name, to)?;
-            }
+        let file = tree.open(temporary, Open::Create).await.at(tree.name(), to)?;
+        let size = reading.entry.stat.size;
+        let mut new = NewFile::new(file, (tree.name(), to), size, self.tally);
+        if let Some(found) = pair.found.filter(|of| of.size.min(size) > BLOCK_BYTES)
+            && let Ok(old) = Hashed::read(tree, to, found, self.tally).await
+        {
+            new.bases.extend(Basis::open(tree, to, old.stat, old.blocks).await);
         }
-        if end < stat.size {
-            file.resize(stat.size).await.at(name, to)?;
-        }
-        file.flush().await.at(name, to)
+        new.fill(reading, reading.next_block(&Blocks::new()).await?).await?;
+        new.finish().await.map(drop)
     }
 }

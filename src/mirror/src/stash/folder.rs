@@ -13,7 +13,8 @@ use ring::rand::{self, SystemRandom};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 
-use super::names::{Excludes, KEPT, STATE};
+use super::excludes::Excludes;
+use super::names::{KEPT, STATE};
 use super::options::Options;
 use super::report::Report;
 use super::run::Stash;
@@ -26,6 +27,8 @@ use crate::walk::Walk;
 const FORMAT: u32 = 1;
 const PAIRING: &str = "pairing";
 const EXCLUDE: &str = "exclude";
+/// Without this file, the patterns are from release 0.2.0, and keep their old meaning beside the new one.
+const GIT_SYNTAX: &str = "exclude-is-like-gitignore";
 const LAST_SYNC: &str = "last-sync";
 
 /// What the user has chosen for a stash.
@@ -142,7 +145,8 @@ impl Folder {
         probe(&nearest).map_err(failed(path))?.map_or(Ok(()), |why| Err(refusal(path, why)))
     }
 
-    /// Pairs a folder that has passed [`Folder::check`], and locks it. `excludes` has a pattern in each line.
+    /// Pairs a folder that has passed [`Folder::check`], and locks it. `excludes` has a pattern in each line. These follow
+    /// those of an earlier pairing.
     pub fn create(
         path: &Path,
         cluster: &ClusterTree,
@@ -162,10 +166,17 @@ impl Folder {
             lock: None,
         };
         folder.lock()?;
+        folder.excludes()?;
         folder.write("index", b"")?;
         // Git must neither commit the state, nor take it back to an earlier one.
         folder.write(".gitignore", b"*\n")?;
-        folder.write(EXCLUDE, excludes.as_bytes())?;
+        let earlier = folder.exclude_text()?;
+        if earlier.is_empty() {
+            folder.write(GIT_SYNTAX, b"")?;
+        }
+        let further = excludes.lines().filter(|line| earlier.lines().all(|other| other != *line));
+        let all = earlier.lines().chain(further).flat_map(|line| [line, "\n"]);
+        folder.write(EXCLUDE, String::from_iter(all).as_bytes())?;
         folder.write_json(PAIRING, &folder.stored).map(|()| folder)
     }
 
@@ -218,26 +229,43 @@ impl Folder {
         Ok(())
     }
 
+    fn exclude_text(&self) -> Result<String> {
+        let file = self.path.join(STATE).join(EXCLUDE);
+        match fs::read_to_string(&file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+            text => text.map_err(failed(&file)),
+        }
+    }
+
+    fn excludes(&self) -> Result<Excludes> {
+        let state = self.path.join(STATE);
+        let excludes = Excludes::parse_as(&self.exclude_text()?, !state.join(GIT_SYNTAX).exists());
+        excludes.map_err(io::Error::other).map_err(failed(&state.join(EXCLUDE)))
+    }
+
+    /// Returns a warning for each excluded pattern that matches nothing.
+    pub fn warnings(&self) -> Result<Vec<String>> {
+        let folder = std::path::absolute(&self.path).map_err(failed(&self.path))?;
+        Ok(self.excludes()?.warnings(&folder).collect())
+    }
+
     /// Returns the stash without its cluster, for [`Stash::preview`].
     pub fn offline(&self) -> Result<Stash> {
-        let file = self.path.join(STATE).join(EXCLUDE);
-        let excludes = match fs::read_to_string(&file) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Excludes::default()),
-            text => text.and_then(|text| Excludes::parse(&text).map_err(io::Error::other)),
-        };
         let Pairing { pull_only, keep_seconds, keep_bytes, .. } = self.stored.pairing;
         let options = Options {
             id: self.stored.id,
             host: fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default(),
             clock: now,
             pull_only,
-            excludes: excludes.map_err(failed(&file))?,
+            excludes: self.excludes()?,
+            checksum: false,
             keep: Duration::from_secs(keep_seconds),
             keep_bytes,
             max_delete: None,
             has_held_removals: self.last_sync().is_some_and(|last| last.held_removals > 0),
         };
-        let tree = || LocalTree::new(&self.path).map(Arc::new).map_err(failed(&self.path));
+        let tree =
+            || LocalTree::with_plain_modes(&self.path).map(Arc::new).map_err(failed(&self.path));
         Ok(Stash {
             local: tree()?,
             unwatched: tree()?,
@@ -292,19 +320,27 @@ impl Folder {
         )
     }
 
-    /// Ends the pairing. Returns the folder with the kept versions, if there are any.
-    pub async fn forget(mut self) -> Result<Option<PathBuf>> {
+    /// Ends the pairing. Returns the folder with the kept versions, and the file with the excluded patterns, as far as
+    /// these stay.
+    pub async fn forget(mut self) -> Result<[Option<PathBuf>; 2]> {
         self.lock()?;
         self.offline()?.drop_base().await?;
-        let (state, kept) = (self.path.join(STATE), self.path.join(KEPT));
+        // Without the patterns, the next pairing would upload what they have kept private.
+        let stays = [EXCLUDE, GIT_SYNTAX, ".gitignore"];
+        let stays = if self.exclude_text()?.trim().is_empty() { &[][..] } else { &stays };
+        let state = self.path.join(STATE);
         let remove = || {
             fs::remove_file(state.join(PAIRING))?;
             for entry in fs::read_dir(&state)? {
                 let path = entry?.path();
-                let _unless_it_has_files =
-                    fs::remove_file(&path).or_else(|_| fs::remove_dir(&path));
+                if !stays.iter().any(|name| path.ends_with(name)) {
+                    let _unless_it_has_files =
+                        fs::remove_file(&path).or_else(|_| fs::remove_dir(&path));
+                }
             }
-            Ok(fs::remove_dir(&state).is_err().then_some(kept))
+            let _unless_something_stays = fs::remove_dir(&state);
+            Ok([self.path.join(KEPT), state.join(EXCLUDE)]
+                .map(|path| path.exists().then_some(path)))
         };
         remove().map_err(failed(&state))
     }

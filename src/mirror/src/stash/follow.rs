@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::mem::take;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -13,6 +13,7 @@ use futures::stream::{self, BoxStream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::decide::Side;
+use super::pacing::Pacing;
 use super::report::Report;
 use super::run::{Lookout, Run, Stash};
 use super::sides::Sides;
@@ -41,6 +42,10 @@ struct Hint {
     due: Instant,
     latest: Instant,
     is_deep: bool,
+    /// A local program has changed it.
+    is_local: bool,
+    /// That has closed it.
+    is_closed: bool,
 }
 
 /// The paths that have had events.
@@ -49,16 +54,19 @@ struct Hints {
     paths: BTreeMap<PathBuf, Hint>,
     /// The cluster may have lost versions that the base names.
     is_undone: bool,
+    pacing: Pacing,
 }
 
 impl Hints {
-    fn add(&mut self, path: PathBuf, is_deep: bool) {
+    fn add(&mut self, path: PathBuf, is_deep: bool) -> &mut Hint {
         let (path, is_deep) =
             if self.paths.len() < HINTS_MAX { (path, is_deep) } else { (top().into(), true) };
         let now = Instant::now();
-        let hint =
-            self.paths.entry(path).or_insert(Hint { due: now, latest: now + DELAY_MAX, is_deep });
+        let (latest, is_local, is_closed) = (now + DELAY_MAX, false, false);
+        let first = Hint { due: now, latest, is_deep, is_local, is_closed };
+        let hint = self.paths.entry(path).or_insert(first);
         (hint.due, hint.is_deep) = (hint.latest.min(now + QUIET), hint.is_deep || is_deep);
+        hint
     }
 
     /// An unknown inode is new, and is read with the event of its name.
@@ -69,17 +77,21 @@ impl Hints {
         change: &Change,
     ) -> Result<()> {
         match change {
-            Change::Object(id) => {
-                base.paths_of(side, *id)?.iter().for_each(|path| self.add(path.into(), false))
+            Change::Object(id) | Change::Unwatched(id) => {
+                for path in base.paths_of(side, *id)?.iter() {
+                    self.add(path.into(), matches!(change, Change::Unwatched(_)));
+                }
             }
-            Change::Name(directory, name) => {
+            Change::Name(directory, name) | Change::Closed(directory, name) => {
                 for path in base.paths_of(side, *directory)?.iter().map(|above| above.join(name)) {
-                    if !options.excludes.ignores(&path) {
-                        self.add(path, true);
+                    if !options.excludes.ignores_all(&path) {
+                        let hint = self.add(path, true);
+                        hint.is_local |= side == Side::Local;
+                        hint.is_closed |= matches!(change, Change::Closed(..));
                     }
                 }
             }
-            Change::Unknown | Change::Undone => self.add(top().into(), true),
+            Change::Unknown | Change::Undone => _ = self.add(top().into(), true),
         }
         self.is_undone |= matches!(change, Change::Undone);
         Ok(())
@@ -102,14 +114,28 @@ impl Hints {
         Ok(())
     }
 
-    fn take_due(&mut self, now: Instant) -> Scope {
-        let mut scope = Scope::default();
-        if self.paths.values().any(|hint| hint.due + TICK <= now) {
-            self.paths
-                .extract_if(.., |_, hint| hint.due <= now)
-                .for_each(|(path, hint)| scope.add(&path, hint.is_deep));
+    /// Returns the paths to sync now, and tells the sides which files to read in any case.
+    fn take_due(&mut self, sides: &mut Sides<'_>, now: Instant) -> Result<Scope> {
+        let (Hints { paths, pacing, .. }, mut scope) = (self, Scope::default());
+        let is_due = |path: &Path, hint: &Hint, time: Instant| {
+            hint.due.max(pacing.resume_at(path).filter(|_| hint.is_local).unwrap_or(hint.due))
+                <= time
+        };
+        if !paths.iter().any(|(path, hint)| is_due(path, hint, now - TICK)) {
+            return Ok(scope);
         }
-        scope
+        let due = Vec::from_iter(paths.extract_if(.., |path, hint| is_due(path, hint, now)));
+        pacing.forget_calm(now);
+        for (path, hint) in due {
+            scope.add(&path, hint.is_deep);
+            if hint.is_closed && path != top() {
+                sides.suspects.add(&path, true);
+            }
+            if let Some(record) = sides.base.get(&path)?.filter(|_| hint.is_local) {
+                pacing.note_push(&path, record.copy.size, now);
+            }
+        }
+        Ok(scope)
     }
 }
 
@@ -125,7 +151,10 @@ impl Lookout for Pending<'_> {
         let (Pending(hints, events), mut scope) = (self, Scope::default());
         Box::pin(async move {
             hints.gather(sides, events, TICK).await?;
-            hints.paths.iter().for_each(|(path, hint)| scope.add(path, hint.is_deep));
+            let rests = |path| hints.pacing.resume_at(path).is_some_and(|end| end > Instant::now());
+            for (path, hint) in hints.paths.iter().filter(|(path, _)| !rests(path)) {
+                scope.add(path, hint.is_deep);
+            }
             Ok(scope)
         })
     }
@@ -173,7 +202,7 @@ impl Stash {
                 (hints.is_undone, rescan_at) = (false, Instant::now());
             }
             let now = Instant::now();
-            let (mut scope, is_retry) = (hints.take_due(now), now >= retry_at);
+            let (mut scope, is_retry) = (hints.take_due(&mut run.sides, now)?, now >= retry_at);
             if now >= rescan_at {
                 (scope, rescan_at) = (Scope::whole(), now + RESCAN);
             }

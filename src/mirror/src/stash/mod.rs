@@ -7,7 +7,8 @@
 //! | `sides`, `decide` | look at one path, and choose what to do |
 //! | `run` | carries that out |
 //! | `kept` | keeps the local versions that a sync has displaced |
-//! | `follow` | syncs the paths that events name |
+//! | `follow`, `pacing` | sync the paths that events name, and a busy file less often |
+//! | `excludes` | says which paths do not sync |
 //!
 //! # Invariants
 //!
@@ -16,19 +17,21 @@
 
 mod base;
 mod decide;
+mod excludes;
 mod folder;
 mod follow;
 mod kept;
 mod names;
 mod options;
+mod pacing;
 mod report;
 mod run;
 mod sides;
 #[cfg(test)]
 mod tests;
 
+pub use excludes::Excludes;
 pub use folder::{Folder, LastSync, Pairing};
-pub use names::Excludes;
 pub use options::Options;
 pub use report::{Listing, Report};
 pub use run::Stash;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use glob::{MatchOptions, Pattern};
+use glob::Pattern;
 use ministry_types::text::with_infix;
 
 use crate::entry::{as_bytes, as_path};
@@ -54,51 +54,18 @@ pub fn conflict_origin(path: &Path) -> Option<PathBuf> {
     parts().skip(1).any(is_infix).then(|| path.with_file_name(as_path(&rest())))
 }
 
-/// Patterns for paths that do not sync. One with a `/` before its end is a path from the top, and any other is a name.
-#[derive(Debug, Clone, Default)]
-pub struct Excludes(Vec<Pattern>);
+/// Returns whether a name belongs to Ministry's commands or to the file system.
+pub fn is_reserved(path: &Path) -> bool {
+    RESERVED.iter().any(|start| name_of(path).starts_with(start.as_bytes()))
+        || path == Path::new("lost+found")
+}
 
-impl Excludes {
-    /// Reads one pattern from each line. Empty lines, and those that begin with `#`, are left out.
-    pub fn parse(text: &str) -> Result<Excludes, String> {
-        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(str::trim);
-        let pattern = |line: &str| {
-            let path = match line.trim_end_matches('/') {
-                _ if line.starts_with('!') => {
-                    return Err(format!("'{line}': patterns cannot be negated"));
-                }
-                _ if line.contains('\0') => {
-                    return Err("patterns must be written in UTF-8".to_owned());
-                }
-                path if path.contains('/') => {
-                    path.trim_start_matches("./").trim_start_matches('/').to_owned()
-                }
-                name => format!("**/{name}"),
-            };
-            Pattern::new(&path).map_err(|error| format!("'{line}' is no pattern: {}", error.msg))
-        };
-        lines
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-            .map(pattern)
-            .collect::<Result<_, _>>()
-            .map(Excludes)
-    }
-
-    /// Returns whether the rename of a directory could take a path below it out of a pattern.
-    pub(super) fn would_uncover(&self, old: &Path, new: &Path) -> bool {
-        self.0.iter().map(Pattern::as_str).any(|text| {
-            let mut starts = text.match_indices('/').flat_map(|(at, _)| Pattern::new(&text[..at]));
-            starts.any(|start| {
-                start.matches(&old.to_string_lossy()) && !start.matches(&new.to_string_lossy())
-            })
-        })
-    }
-
-    /// Returns whether a path is left alone, although its directory syncs.
-    pub(super) fn ignores(&self, path: &Path) -> bool {
-        let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
-        RESERVED.iter().any(|start| name_of(path).starts_with(start.as_bytes()))
-            || path == Path::new("lost+found")
-            || self.0.iter().any(|pattern| pattern.matches_with(&path.to_string_lossy(), options))
-    }
+/// Returns whether git removes this file by itself, when it has packed it.
+pub fn is_loose_in_git(path: &Path) -> bool {
+    let names = Vec::from_iter(path.iter().map(|name| as_bytes(name.as_ref())));
+    let inside = names.iter().position(|name| name.ends_with(b".git")).map(|at| &names[at + 1..]);
+    inside.is_some_and(|inside| match inside {
+        [.., b"objects", fan, _] => fan.len() == 2,
+        _ => inside.contains(&&b"refs"[..]),
+    })
 }

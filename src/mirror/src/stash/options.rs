@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ministry_types::Timestamp;
 
-use super::names::Excludes;
+use super::excludes::Excludes;
 
 /// The options of a stash.
 #[derive(Debug, Clone)]
@@ -26,6 +26,8 @@ pub struct Options {
     pub keep_bytes: u64,
     /// How many files a sync may remove. Without it, only mass removals wait.
     pub max_delete: Option<u64>,
+    /// Reads all local files, whatever their times say.
+    pub checksum: bool,
     /// The last sync has held removals, so all wait for that option.
     pub has_held_removals: bool,
 }

@@ -1,9 +1,11 @@
 //! A stash, and one run of it.
 //!
-//! A *pass* scans a scope, copies files in batches, and removes last. What changes meanwhile, or must be looked at again
+//! A *pass* scans a scope and repeats its renames. Unless too many files have vanished, it then copies files in batches, and
+//! removes last. What changes meanwhile, or must be looked at again
 //! after a step, is the scope of the next pass. A *round* is all passes that follow from one scope.
 
 mod agenda;
+mod backlog;
 mod directories;
 mod files;
 mod removals;
@@ -32,6 +34,7 @@ use crate::state_files::{empty_directory, ensure_directory};
 use crate::tally::Tally;
 use crate::trees::Tree;
 use agenda::Agenda;
+use backlog::Backlog;
 use removals::Removals;
 
 /// The size of a batch, whose files share their syncs.
@@ -111,6 +114,8 @@ pub struct Run<'a> {
     pub sides: Sides<'a>,
     pub agenda: Mutex<Agenda>,
     removals: Mutex<Removals>,
+    /// `None`: nothing can be removed, so files are copied during the scan.
+    backlog: Option<Mutex<Backlog>>,
     preview: Option<Preview<'a>>,
 }
 
@@ -130,12 +135,13 @@ impl<'a> Run<'a> {
             options,
             tally,
             buffers: Buffers::new(),
+            suspects: if options.checksum { Scope::whole() } else { Scope::default() },
         };
         sides.recover().await?;
         let agenda = Mutex::new(Agenda { is_base_dropped: is_dropped, ..Agenda::default() });
         let mut removals = Removals::default();
         removals.is_wary = options.has_held_removals;
-        Ok(Run { stash, sides, agenda, removals: Mutex::new(removals), preview })
+        Ok(Run { stash, sides, agenda, removals: Mutex::new(removals), backlog: None, preview })
     }
 
     fn kept(&self) -> Kept<'_> {
@@ -177,8 +183,10 @@ impl<'a> Run<'a> {
         }
         let mut fruitless = 0;
         for _ in 0..PASSES_MAX {
+            let may_remove = self.preview.is_none() && self.sides.base.files() > 0;
+            self.backlog = may_remove.then(Mutex::default);
             Box::pin(self.scan(scope)).await?;
-            Box::pin(self.remove_all(lookout)).await?;
+            Box::pin(self.finish_pass(lookout)).await?;
             self.sides.save().await?;
             let agenda = self.agenda.get_mut();
             fruitless += usize::from(!take(&mut agenda.has_progress));
@@ -187,6 +195,7 @@ impl<'a> Run<'a> {
                 break;
             }
         }
+        self.sides.suspects = Scope::default();
         let copies = Vec::from_iter(self.agenda.get_mut().report.conflicts.paths.keys().cloned());
         let found = self.sides.stat_all(Side::Local, &copies).await?;
         let agenda = self.agenda.get_mut();

@@ -14,11 +14,17 @@ use crate::copy::draft::Hashed;
 use crate::entry::{Blocks, Stat, content_hash, names, top};
 use crate::error::{Error, Locate, Result};
 use crate::index::Record;
+use crate::scope::Scope;
 use crate::tally::Tally;
 use crate::trees::{Guard, Tree};
 
 /// The attributes at a path on each side.
 pub type Stats = [Option<Stat>; 2];
+
+/// Returns the size of the larger side.
+pub fn largest(stats: Stats) -> u64 {
+    stats.iter().flatten().map(|stat| stat.size).max().unwrap_or(0)
+}
 
 /// Returns why a path cannot sync, if it cannot.
 pub fn unsupported(stats: Stats) -> Option<&'static str> {
@@ -63,6 +69,8 @@ pub struct Sides<'a> {
     pub options: &'a Options,
     pub tally: &'a Tally,
     pub buffers: Buffers,
+    /// The local files whose times may hide a change.
+    pub suspects: Scope,
 }
 
 impl<'a> Sides<'a> {
@@ -131,7 +139,9 @@ impl<'a> Sides<'a> {
             let Some(stat) = stats[side] else { continue };
             if stat.is_directory() {
                 blocks[side] = Some(Blocks::new());
-            } else if let Some(base) = base.as_ref().filter(|base| base.sides()[side] == stat) {
+            } else if let Some(base) = base.as_ref().filter(|base| {
+                base.sides()[side] == stat && !(side == Side::Local && self.suspects.covers(path))
+            }) {
                 blocks[side] = Some(base.blocks.clone());
             } else if is_worth_reading(side, stat, stats[side.other()], base.as_ref()) {
                 let read = self.read(side, path, stat).await?;
@@ -157,9 +167,14 @@ impl<'a> Sides<'a> {
     pub async fn restat(&self, side: Side, path: &Path, expected: Stat) -> Result<Stat> {
         let now = self.tree(side).stat(path).await?;
         let is_same = |now: &Stat| now.is_unwritten_since(&expected) && now.mode == expected.mode;
-        Ok(now
+        let mut stat = now
             .filter(|now| is_same(now) || mutant!("stash-records-a-later-stat"))
-            .unwrap_or(expected))
+            .unwrap_or(expected);
+        // Where times have whole seconds, a write in this one would leave them as they are.
+        if side == Side::Local && stat.ctime.nanoseconds() == 0 && !stat.is_directory() {
+            stat.ctime.0 -= 1;
+        }
+        Ok(stat)
     }
 
     /// Renames a local object to an unused name for a conflict copy of `path`, and returns that.

@@ -26,6 +26,7 @@ fn stash(world: &Arc<Mutex<World>>, number: usize) -> Stash {
         clock: || Timestamp(0),
         pull_only: false,
         excludes: Excludes::default(),
+        checksum: false,
         keep: Duration::MAX,
         keep_bytes: u64::MAX,
         max_delete: Some(u64::MAX),
@@ -171,17 +172,4 @@ fn a_conflict_copy_keeps_its_extension_and_fits_into_a_name() {
     assert!(conflict_origin(&long).is_some() && long.to_str().unwrap().len() == 254);
     assert_eq!(conflict_origin("notes.conflict-of-interest.txt".as_ref()), None);
     assert_eq!(conflict_origin(&copy("a/b.tar.gz", 2)), Some("a/b.tar.gz".into()));
-}
-
-#[test]
-fn a_pattern_is_a_name_or_a_path_from_the_top() {
-    let excludes =
-        Excludes::parse("\u{feff}*.aux \r\n# note\n\n/build\ncache/\n./doc/*.pdf").unwrap();
-    let ignores = |path: &str| excludes.ignores(path.as_ref());
-    assert_eq!(["a.aux", ".x/y/.b.aux", "build", "x/cache", "doc/a.pdf"].map(ignores), [true; 5]);
-    assert_eq!(["a.aux2", "x/build", "# note", "doc/x/a.pdf", "mycache"].map(ignores), [false; 5]);
-    let moves = [("doc", "x"), ("x", "y")]
-        .map(|(old, new)| excludes.would_uncover(old.as_ref(), new.as_ref()));
-    assert_eq!(moves, [true, false]);
-    assert!(Excludes::parse("[a").is_err() && Excludes::parse("!a").is_err());
 }

@@ -23,7 +23,7 @@ use ministry_types::text::PathText;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::tree::{Call, Change, Changes, File, Guard, Identity, New, Open, Setting, Tree};
+use super::tree::{Call, Change, Changes, File, Guard, Identity, Moment, New, Open, Setting, Tree};
 use crate::entry::{Entry, Id, Stat, as_bytes, as_path, names, parent};
 use crate::error::is_absent;
 use crate::path_list::PathList;
@@ -290,6 +290,18 @@ fn change_of(event: &WatchEvent, is_root: bool) -> Change {
 impl Tree for ClusterTree {
     fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    fn moment(&self) -> Option<Moment> {
+        Some(Moment { version: self.top.client.map().borrow().version.0, snapshot: None })
+    }
+
+    fn is_append_only<'a>(&'a self, path: &'a Path) -> Call<'a, bool> {
+        let Top { client, caller, .. } = &self.top;
+        call(async move {
+            let flags = client.inode_flags(caller, self.top.inode(path).await?).boxed().await?;
+            Ok(flags.is_append_only)
+        })
     }
 
     fn is_in_place(&self) -> Call<'_, bool> {

@@ -1,11 +1,12 @@
 //! The changes of a local folder.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::mem::MaybeUninit;
+use std::mem::{MaybeUninit, take};
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -13,15 +14,21 @@ use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::tree::{Change, Changes};
 use crate::entry::{Id, as_path};
+
+/// Pause between two looks at the directories that have no watch.
+const POLL: Duration = Duration::from_secs(5);
 
 /// An inotify instance, with the directory of each watch.
 #[derive(Debug)]
 pub struct Watcher {
     queue: AsyncFd<OwnedFd>,
     directories: Mutex<BTreeMap<i32, Id>>,
+    /// The directories for which no watch was left. Each comes back when it is listed again.
+    unwatched: Mutex<BTreeSet<Id>>,
 }
 
 impl Watcher {
@@ -29,7 +36,7 @@ impl Watcher {
         let queue = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
         // SAFETY: the descriptor is owned, and never replaced.
         let queue = unsafe { AsyncFd::register(queue) }?;
-        Ok(Watcher { queue, directories: Mutex::default() })
+        Ok(Watcher { queue, directories: Mutex::default(), unwatched: Mutex::default() })
     }
 
     pub fn add(&self, directory: &Path, id: Id) -> io::Result<()> {
@@ -37,21 +44,30 @@ impl Watcher {
         // Stores through a mapping give no other event than the close.
         let objects = WatchFlags::MODIFY | WatchFlags::ATTRIB | WatchFlags::CLOSE_WRITE;
         match inotify::add_watch(&self.queue, directory, names | objects) {
-            Err(Errno::NOSPC) => Err(io::Error::new(
-                io::ErrorKind::QuotaExceeded,
-                "too many directories to follow: raise the sysctl fs.inotify.max_user_watches",
-            )),
-            watch => {
-                self.directories.lock().insert(watch?, id);
-                Ok(())
+            Err(Errno::NOSPC) => {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    eprintln!(
+                        "ministryctl: too many directories to watch, so some are polled: raise the sysctl fs.inotify.max_user_watches"
+                    );
+                });
+                self.unwatched.lock().insert(id);
             }
+            watch => drop(self.directories.lock().insert(watch?, id)),
         }
+        Ok(())
     }
 
     pub fn changes(self: Arc<Self>) -> Changes {
-        let batches = stream::try_unfold(self, |watcher| async move {
-            let changes = watcher.queue.async_io(Interest::READABLE, |_| watcher.read()).await?;
-            io::Result::Ok(Some((stream::iter(changes).map(Ok), watcher)))
+        let mut polls = interval(POLL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let batches = stream::try_unfold((self, polls), |(watcher, mut polls)| async move {
+            let changes = tokio::select! {
+                biased;
+                _ = polls.tick() => take(&mut *watcher.unwatched.lock()).into_iter().map(Change::Unwatched).collect(),
+                read = watcher.queue.async_io(Interest::READABLE, |_| watcher.read()) => read?,
+            };
+            io::Result::Ok(Some((stream::iter(changes).map(Ok), (watcher, polls))))
         });
         batches.try_flatten().boxed()
     }
@@ -71,7 +87,9 @@ impl Watcher {
                 _ if has(ReadFlags::ISDIR | ReadFlags::ATTRIB) => {}
                 _ if has(ReadFlags::ISDIR | ReadFlags::MODIFY) => {}
                 (Some(id), Some(name)) => {
-                    changes.push(Change::Name(id, as_path(name.to_bytes()).to_owned()));
+                    let change =
+                        if has(ReadFlags::CLOSE_WRITE) { Change::Closed } else { Change::Name };
+                    changes.push(change(id, as_path(name.to_bytes()).to_owned()));
                 }
                 (None, _) => {}
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -18,9 +18,10 @@ use rustix::fs::{self as sys, AtFlags, Gid, Mode, OFlags, ResolveFlags, Timespec
 use rustix::io::Errno;
 
 use super::inotify::Watcher;
-use super::local_file::{LocalFile, blocking, stat_of};
+use super::local_file::{LocalFile, StatRules, blocking};
+use super::local_modes::{self, by_number};
 use super::tree::{Call, Changes, File, Guard, Identity, New, Open, Setting, Tree};
-use crate::entry::{Entry, MOUNT_ROOT, Stat, as_path, names, parent};
+use crate::entry::{Entry, MOUNT_ROOT, SUBVOLUME, Stat, as_path, names, parent};
 use crate::error::is_absent;
 use crate::path_list::PathList;
 
@@ -28,6 +29,8 @@ use crate::path_list::PathList;
 const NAMES_PER_CALL: usize = 15;
 /// Number of objects above which one sync of their file system is cheaper than one for each.
 const SINGLE_SYNCS: usize = 64;
+/// The number of the top directory of each subvolume of btrfs.
+const SUBVOLUME_INODE: u64 = 256;
 
 /// A local folder.
 #[derive(Debug)]
@@ -41,7 +44,7 @@ struct Top {
     folder: OwnedFd,
     /// As it was given, with its symbolic links.
     path: PathBuf,
-    device: u64,
+    rules: StatRules,
     inode: u64,
     watcher: Mutex<Weak<Watcher>>,
 }
@@ -49,6 +52,15 @@ struct Top {
 impl LocalTree {
     /// Opens a folder. Only this path may contain symbolic links.
     pub fn new(path: &Path) -> io::Result<LocalTree> {
+        LocalTree::open_top(path, false)
+    }
+
+    /// The same, but it shows and takes the modes that are safe for copies without ACLs.
+    pub(crate) fn with_plain_modes(path: &Path) -> io::Result<LocalTree> {
+        LocalTree::open_top(path, true)
+    }
+
+    fn open_top(path: &Path, has_plain_modes: bool) -> io::Result<LocalTree> {
         let real = path.canonicalize()?;
         let folder = sys::open(&real, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         // Otherwise every file would seem to have vanished.
@@ -68,7 +80,7 @@ impl LocalTree {
             top: Arc::new(Top {
                 folder,
                 path: path.to_owned(),
-                device: above[0].dev(),
+                rules: StatRules { top_device: above[0].dev(), has_plain_modes },
                 inode: above[0].ino(),
                 watcher: Mutex::default(),
             }),
@@ -83,11 +95,6 @@ impl LocalTree {
         let (top, path) = (Arc::clone(&self.top), path.to_owned());
         blocking(Box::new(move || work(&top, &path)))
     }
-}
-
-/// Returns a path for calls that refuse an `O_PATH` descriptor. It leads to that very object, even to a symbolic link.
-fn by_number(object: &impl AsRawFd) -> PathBuf {
-    format!("/proc/self/fd/{}", object.as_raw_fd()).into()
 }
 
 /// Returns whether this is a directory for ephemeral files in a mount. Other file systems refuse the name in various ways.
@@ -139,10 +146,15 @@ impl Top {
     }
 
     fn stat_of(&self, object: &fs::File) -> io::Result<Stat> {
-        let mut stat = stat_of(object, self.device)?;
+        let mut stat = self.rules.stat(object)?;
         let is_top = (stat.id.device, stat.id.inode) == (0, self.inode);
         if stat.is_directory() && !is_top && is_mount_root(object, Path::new("")) {
             stat.id.device |= MOUNT_ROOT;
+        } else if stat.id.device != 0
+            && stat.id.inode == SUBVOLUME_INODE
+            && sys::fstatfs(object)?.f_type == libc::BTRFS_SUPER_MAGIC
+        {
+            stat.id.device |= SUBVOLUME;
         }
         Ok(stat)
     }
@@ -150,7 +162,7 @@ impl Top {
     fn is_in_place(&self) -> io::Result<bool> {
         match fs::metadata(&self.path) {
             Err(error) if is_absent(&error) => Ok(false),
-            found => found.map(|of| (of.dev(), of.ino()) == (self.device, self.inode)),
+            found => found.map(|of| (of.dev(), of.ino()) == (self.rules.top_device, self.inode)),
         }
     }
 
@@ -256,17 +268,39 @@ impl Top {
     fn set(&self, path: &Path, settings: Vec<Setting>) -> io::Result<()> {
         let object = self.find(path)?;
         let link = by_number(&object);
-        Ok(settings.into_iter().try_for_each(|setting| match setting {
+        settings.into_iter().try_for_each(|setting| match setting {
+            Setting::Mode(mode) if self.rules.has_plain_modes => local_modes::set(&object, mode),
+            Setting::FirstMode(mode) if self.rules.has_plain_modes => {
+                local_modes::set_first(&object, &self.find(parent(path))?, mode)
+            }
+            other => Ok(Top::set_one(&link, other)?),
+        })
+    }
+
+    fn adopt(&self, draft: &Path, place: &Path, mode: u32) -> io::Result<bool> {
+        if !self.rules.has_plain_modes {
+            return Ok(false);
+        }
+        let old = match self.find(place) {
+            Err(error) if is_absent(&error) => None,
+            found => Some(found?).filter(|old| old.metadata().is_ok_and(|of| of.is_file())),
+        };
+        let directory = self.find(parent(place))?;
+        local_modes::adopt(&self.find(draft)?, old.as_ref(), &directory, mode).map(|()| true)
+    }
+
+    fn set_one(link: &Path, setting: Setting) -> Result<(), Errno> {
+        match setting {
             Setting::Owner(u32::MAX, _) | Setting::Owner(_, u32::MAX) => Err(Errno::INVAL),
             Setting::Owner(uid, gid) => {
-                sys::chown(&link, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
+                sys::chown(link, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
             }
             Setting::Xattr(name, Some(value)) => {
-                sys::setxattr(&link, name, &value, sys::XattrFlags::empty())
+                sys::setxattr(link, name, &value, sys::XattrFlags::empty())
             }
-            Setting::Xattr(name, None) => sys::removexattr(&link, name),
+            Setting::Xattr(name, None) => sys::removexattr(link, name),
             Setting::Mode(mode) | Setting::FirstMode(mode) | Setting::ModeLike(mode, _) => {
-                sys::chmod(&link, Mode::from_raw_mode(mode))
+                sys::chmod(link, Mode::from_raw_mode(mode))
             }
             Setting::Mtime(time) => {
                 let (tv_sec, tv_nsec) = (time.seconds(), time.nanoseconds().into());
@@ -274,9 +308,9 @@ impl Top {
                     last_access: Timespec { tv_sec: 0, tv_nsec: sys::UTIME_OMIT },
                     last_modification: Timespec { tv_sec, tv_nsec },
                 };
-                sys::utimensat(sys::CWD, &link, &times, AtFlags::empty())
+                sys::utimensat(sys::CWD, link, &times, AtFlags::empty())
             }
-        })?)
+        }
     }
 
     fn sync(&self, paths: &[PathBuf]) -> io::Result<()> {
@@ -349,7 +383,7 @@ impl Tree for LocalTree {
     }
 
     fn open<'a>(&'a self, path: &'a Path, how: Open) -> Call<'a, Box<dyn File>> {
-        self.call(path, move |top, path| Ok(LocalFile::boxed(top.open(path, how)?, top.device)))
+        self.call(path, move |top, path| Ok(LocalFile::boxed(top.open(path, how)?, top.rules, how)))
     }
 
     fn create<'a>(&'a self, path: &'a Path, new: New) -> Call<'a, ()> {
@@ -358,6 +392,11 @@ impl Tree for LocalTree {
 
     fn set<'a>(&'a self, path: &'a Path, settings: Vec<Setting>) -> Call<'a, ()> {
         self.call(path, |top, path| top.set(path, settings))
+    }
+
+    fn adopt<'a>(&'a self, draft: &'a Path, place: &'a Path, mode: u32) -> Call<'a, bool> {
+        let place = place.to_owned();
+        self.call(draft, move |top, draft| top.adopt(draft, &place, mode))
     }
 
     fn link<'a>(&'a self, from: &'a Path, to: &'a Path) -> Call<'a, ()> {

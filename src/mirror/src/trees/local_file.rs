@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fs::{self, TryLockError};
 use std::io::{self, Read, Seek};
 use std::ops::Range;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,7 +14,8 @@ use ministry_types::{FileKind, Timestamp, mutant};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-use super::tree::{Call, File};
+use super::local_modes;
+use super::tree::{Call, File, Open};
 use crate::entry::{Id, Stat};
 
 /// Two ticks of the kernel's slowest clock. Before Linux 6.13, changes within a tick share their `ctime`.
@@ -23,7 +25,9 @@ const COARSE_TICKS: Duration = Duration::from_millis(2020);
 
 pub struct LocalFile {
     file: Arc<fs::File>,
-    top_device: u64,
+    rules: StatRules,
+    /// Others may write to it.
+    is_original: bool,
 }
 
 /// The box keeps tokio's task code from being compiled for each caller.
@@ -33,25 +37,49 @@ pub fn blocking<T: Send + 'static>(
     Box::pin(async { tokio::task::spawn_blocking(work).await? })
 }
 
-pub fn stat_of(object: &fs::File, top_device: u64) -> io::Result<Stat> {
-    let of = object.metadata()?;
-    Ok(Stat {
-        id: Id { device: if of.dev() == top_device { 0 } else { of.dev() }, inode: of.ino() },
-        kind: FileKind::from_mode(of.mode()).ok_or(Errno::OPNOTSUPP)?,
-        mode: of.mode() & 0o7777,
-        uid: of.uid(),
-        gid: of.gid(),
-        links: of.nlink() as u32,
-        size: if of.is_file() { of.len() } else { 0 },
-        rdev: of.rdev(),
-        mtime: Timestamp::new(of.mtime(), of.mtime_nsec() as u32),
-        ctime: Timestamp::new(of.ctime(), of.ctime_nsec() as u32),
-    })
+/// How a tree describes its objects.
+#[derive(Debug, Clone, Copy)]
+pub struct StatRules {
+    pub top_device: u64,
+    pub has_plain_modes: bool,
+}
+
+impl StatRules {
+    pub fn stat(self, object: &fs::File) -> io::Result<Stat> {
+        let of = object.metadata()?;
+        let mut mode = of.mode() & 0o7777;
+        if self.has_plain_modes && !of.is_symlink() {
+            mode = local_modes::plain(object, mode)?;
+        }
+        Ok(Stat {
+            id: Id {
+                device: if of.dev() == self.top_device { 0 } else { of.dev() },
+                inode: of.ino(),
+            },
+            kind: FileKind::from_mode(of.mode()).ok_or(Errno::OPNOTSUPP)?,
+            mode,
+            uid: of.uid(),
+            gid: of.gid(),
+            links: of.nlink() as u32,
+            size: if of.is_file() { of.len() } else { 0 },
+            rdev: of.rdev(),
+            mtime: Timestamp::new(of.mtime(), of.mtime_nsec() as u32),
+            ctime: Timestamp::new(of.ctime(), of.ctime_nsec() as u32),
+        })
+    }
+}
+
+/// Begins to write the dirty pages of a file back. A store to a mapped page moves the times only if the page is clean.
+fn clean_pages(file: &fs::File) {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+    // SAFETY: the descriptor is open, and no memory is passed.
+    let _its_writer_gets_the_errors =
+        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) };
 }
 
 impl LocalFile {
-    pub fn boxed(file: fs::File, top_device: u64) -> Box<dyn File> {
-        Box::new(LocalFile { file: Arc::new(file), top_device })
+    pub fn boxed(file: fs::File, rules: StatRules, how: Open) -> Box<dyn File> {
+        Box::new(LocalFile { file: Arc::new(file), rules, is_original: how == Open::Read })
     }
 
     fn call<T: Send + 'static>(
@@ -65,14 +93,17 @@ impl LocalFile {
 
 impl File for LocalFile {
     fn stat(&self) -> Call<'_, Stat> {
-        let top_device = self.top_device;
+        let LocalFile { rules, is_original, .. } = *self;
         self.call(move |file| {
-            let stat = stat_of(file, top_device)?;
+            let stat = rules.stat(file)?;
             if let Ok(age) = (UNIX_EPOCH + Duration::from_nanos(stat.ctime.0 as u64)).elapsed() {
                 let is_coarse =
                     stat.ctime.nanoseconds() == 0 && !mutant!("mirror-assumes-fine-times");
                 let ticks = if is_coarse { COARSE_TICKS } else { CLOCK_TICKS };
                 std::thread::sleep(ticks.saturating_sub(age));
+            }
+            if is_original {
+                clean_pages(file);
             }
             Ok(stat)
         })

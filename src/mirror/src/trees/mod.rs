@@ -4,10 +4,11 @@ mod cluster;
 mod inotify;
 mod local;
 mod local_file;
+mod local_modes;
 mod snapshot;
 mod tree;
 
 pub use cluster::ClusterTree;
 pub use local::LocalTree;
 pub use snapshot::SnapshotTree;
-pub use tree::{Call, Change, Changes, File, Guard, Identity, New, Open, Setting, Tree};
+pub use tree::{Call, Change, Changes, File, Guard, Identity, Moment, New, Open, Setting, Tree};

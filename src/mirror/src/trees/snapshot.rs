@@ -15,7 +15,7 @@ use ministry_types::limits::LISTING_ENTRIES_MAX;
 use parking_lot::Mutex;
 
 use super::cluster::{os_error, stat_of};
-use super::tree::{Call, Changes, File, Identity, New, Open, Setting, Tree};
+use super::tree::{Call, Changes, File, Identity, Moment, New, Open, Setting, Tree};
 use crate::entry::{Entry, Stat, as_bytes, as_path, names};
 use crate::path_list::PathList;
 
@@ -104,6 +104,11 @@ impl SnapshotTree {
 impl Tree for SnapshotTree {
     fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    fn moment(&self) -> Option<Moment> {
+        let snapshot = self.view.snapshot();
+        Some(Moment { version: snapshot.id.0, snapshot: Some(snapshot.time) })
     }
 
     fn stat_all<'a>(&'a self, paths: &'a [PathBuf]) -> Call<'a, Vec<io::Result<Option<Stat>>>> {

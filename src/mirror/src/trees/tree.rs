@@ -9,8 +9,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use ministry_types::{FileKind, Timestamp};
+use serde::{Deserialize, Serialize};
 
-use crate::entry::{Entry, Id, Stat, top};
+use crate::entry::{Entry, Id, Stat, parent, top};
 use crate::error::{Error, Locate, Result};
 use crate::path_list::PathList;
 
@@ -28,6 +29,10 @@ pub enum Change {
     Name(Id, PathBuf),
     /// The content or the attributes of an object have changed.
     Object(Id),
+    /// As [`Change::Name`], for a file that was open for writing. Stores to a mapping may have moved none of its times.
+    Closed(Id, PathBuf),
+    /// The changes in this directory are not reported.
+    Unwatched(Id),
     /// Changes were lost.
     Unknown,
     /// As [`Change::Unknown`], and the tree may be back in an earlier state.
@@ -48,6 +53,16 @@ pub struct Identity {
     pub(crate) shown: Vec<(String, u64)>,
     /// For a local folder, the mount point of its file system.
     pub(crate) mount_point: Option<PathBuf>,
+}
+
+/// The state of a cluster that a tree shows.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Moment {
+    /// The version of the cluster map. Live files are at least as new.
+    pub version: u64,
+    /// The time of the snapshot. `None` for live files.
+    pub snapshot: Option<Timestamp>,
 }
 
 /// How a regular file is opened.
@@ -74,6 +89,17 @@ pub enum New {
     Symlink(Vec<u8>),
     /// A FIFO, a socket, or a device with its number.
     Node(FileKind, u64),
+}
+
+impl New {
+    /// Returns what to create for a copy of anything but a directory. `None` for a regular file.
+    pub(crate) fn like(original: &Entry) -> Option<New> {
+        match original.stat.kind {
+            FileKind::Regular => None,
+            FileKind::Symlink => Some(New::Symlink(original.target.clone())),
+            kind => Some(New::Node(kind, original.stat.rdev)),
+        }
+    }
 }
 
 /// What a rename that must lose nothing requires of the new name.
@@ -155,6 +181,22 @@ pub trait Tree: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Gives a draft in another directory a mode, and the owners and ACL of the file at `place`, or of a new one there.
+    /// Returns `false` if the tree leaves that to [`Tree::reveal`] and [`Tree::set`].
+    fn adopt<'a>(&'a self, _draft: &'a Path, _place: &'a Path, _mode: u32) -> Call<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Returns whether a directory is known to let no name go, so that a temporary one would stay.
+    fn is_append_only<'a>(&'a self, _: &'a Path) -> Call<'a, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Returns which state of a cluster this is, if any.
+    fn moment(&self) -> Option<Moment> {
+        None
+    }
+
     /// Returns one extended attribute. The caller need not have the right to read the others.
     fn xattr<'a>(&'a self, path: &'a Path, name: &'static [u8]) -> Call<'a, Option<Vec<u8>>> {
         Box::pin(async move { Ok(self.describe(path).await?.xattrs.remove(name)) })
@@ -200,6 +242,16 @@ impl dyn Tree + '_ {
     pub(crate) async fn stat(&self, path: &Path) -> Result<Option<Stat>> {
         let all = self.stat_all(&[path.to_owned()]).await;
         all.and_then(|mut all| all.remove(0)).at(self.name(), path)
+    }
+
+    /// Fails if no temporary name beside a path could be renamed or removed.
+    pub(crate) async fn ensure_replaceable(&self, path: &Path) -> Result<()> {
+        let refusal = io::Error::other("its directory is append-only: see 'chattr -a'");
+        match self.is_append_only(parent(path)).await {
+            Ok(true) => Err(refusal).at(self.name(), path),
+            // The next call reports any error.
+            _ => Ok(()),
+        }
     }
 
     /// Fails if the whole tree is gone. Its names would otherwise seem to have been removed one by one.

@@ -15,7 +15,7 @@ use crate::error::{Error, Locate, Result};
 use crate::index::Record;
 use crate::stash::decide::{Action, Side, synced_mode};
 use crate::stash::names::{DRAFTS, temporary_prefix};
-use crate::stash::sides::View;
+use crate::stash::sides::{View, largest};
 use crate::trees::Setting;
 
 /// A change of one side that is ready to be published.
@@ -35,11 +35,18 @@ impl Step {
     }
 }
 
+/// The part of a pass. Each leaves to the later ones what belongs there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    Scan,
+    Copy,
+    Remove,
+}
+
 impl Run<'_> {
-    /// Without `may_remove`, removals are put off until the end of the pass.
-    pub(super) async fn sync_files(&mut self, paths: Vec<PathBuf>, may_remove: bool) -> Result<()> {
+    pub(super) async fn sync_files(&mut self, paths: Vec<PathBuf>, stage: Stage) -> Result<()> {
         let steps = self
-            .each(paths.iter().map(|path| (&**path, self.prepare(path, may_remove).boxed_local())))
+            .each(paths.iter().map(|path| (&**path, self.prepare(path, stage).boxed_local())))
             .await?;
         let mut shelf = PathBuf::new();
         if steps.iter().any(|(_, step)| step.displaced().is_some()) {
@@ -73,11 +80,11 @@ impl Run<'_> {
         Ok(results?.into_iter().flatten().collect())
     }
 
-    async fn prepare(&self, path: &Path, may_remove: bool) -> Result<Option<Step>> {
+    async fn prepare(&self, path: &Path, stage: Stage) -> Result<Option<Step>> {
         let view = self.sides.look(path).await?;
         match view.action {
             Action::Remove(side)
-                if may_remove && !view.is_directory(side) && self.may_change(side) =>
+                if stage == Stage::Remove && !view.is_directory(side) && self.may_change(side) =>
             {
                 self.removals
                     .lock()
@@ -90,9 +97,10 @@ impl Run<'_> {
             _ if Side::BOTH.into_iter().any(|side| view.is_directory(side)) => {
                 return Err(Error::Changed(path.to_owned()));
             }
-            _ if self.withholds(path, &view) => {}
+            _ if self.withholds(path, &view) => self.foresee(path, &view).await?,
             Action::Forget => self.sides.base.set(path, None)?,
             Action::Remove(_) => self.removals.lock().add(path, false),
+            _ if stage == Stage::Scan && self.backlog.is_some() => self.defer(path, &view).await?,
             Action::Conflict => self.resolve_conflict(path).await?,
             Action::Record { mode, mtime } => self.record_equal(path, &view, mode, mtime).await?,
             Action::Copy { to, mode } => {
@@ -101,6 +109,29 @@ impl Run<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// Adds a file to the backlog, unless it was only renamed. Its old name would otherwise count as removed.
+    async fn defer(&self, path: &Path, view: &View) -> Result<()> {
+        if let Action::Copy { to, .. } = view.action
+            && let (None, Some(new)) = (view.stats[to], view.stats[to.other()])
+            && !self.former_names(to.other(), new)?.is_empty()
+        {
+            let renamed = async {
+                Result::<_>::Ok(
+                    self.ensure_parents(to, path).await?
+                        && self.follow_rename(path, view, to).await?,
+                )
+            };
+            match renamed.await {
+                Ok(true) => return Ok(()),
+                Err(error) if error.is_outage() => return Err(error),
+                // The copy meets any other error again.
+                _ => {}
+            }
+        }
+        self.backlog.iter().for_each(|backlog| backlog.lock().add(path, largest(view.stats)));
+        Ok(())
     }
 
     async fn build(&self, path: &Path, view: &View, side: Side, mode: u32) -> Result<Option<Step>> {

@@ -1,5 +1,6 @@
-//! Removals come last in a pass, and wait if there are suspiciously many.
+//! Removals come last in a pass. If there are suspiciously many, they wait, and the copies of that pass with them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::mem::take;
 use std::path::Path;
@@ -8,12 +9,14 @@ use std::time::Duration;
 use ministry_types::mutant;
 use tokio::time::Instant;
 
+use super::files::Stage;
 use super::{BATCH_ENTRIES, Lookout, Run};
 use crate::entry::top;
 use crate::error::{Error, Locate, Result};
 use crate::path_list::PathList;
 use crate::scope::Scope;
 use crate::stash::decide::{Action, Side};
+use crate::stash::names::is_loose_in_git;
 use crate::stash::sides::View;
 
 /// So many removals are never too many, unless a side is empty.
@@ -31,6 +34,8 @@ pub struct Removals {
     held: u64,
     /// What was moved to a path that has failed in this round.
     spared: Scope,
+    /// The old names of what a preview has found renamed.
+    renamed: PathList,
     /// A side was empty, or removals were held before. Then none is usual.
     pub is_wary: bool,
 }
@@ -61,17 +66,17 @@ impl Removals {
         }
     }
 
-    /// Decides on `count` of the recorded files.
+    /// Decides on `count` of the recorded files. Without a limit, the `routine` ones among them are always allowed.
     fn admit(
         &mut self,
-        count: u64,
+        (count, routine): (u64, u64),
         files: impl Fn() -> u64,
         limit: Option<u64>,
         now: Instant,
     ) -> bool {
         let recent =
             self.series.filter(|(_, last)| now - *last < SERIES_PAUSE).map_or(0, |of| of.0);
-        let all = recent + count;
+        let all = recent + count - if limit.is_none() { routine } else { 0 };
         let is_usual = || !self.is_wary && (all <= FEW || all * 10 <= files() + recent);
         match self.held == 0 && limit.map_or_else(is_usual, |limit| all <= limit) {
             true => self.series = Some((all, now)),
@@ -107,28 +112,72 @@ impl Run<'_> {
     pub(super) async fn has_empty_side(&self) -> Result<bool> {
         for tree in Side::BOTH.map(|side| self.sides.tree(side)) {
             let names = tree.list(top()).await.at(tree.name(), top())?;
-            if names.iter().all(|name| self.sides.options.excludes.ignores(name)) {
+            let (excludes, mut has_any) = (&self.sides.options.excludes, false);
+            for name in names.iter().filter(|name| !excludes.ignores_all(name)) {
+                let stat = tree.stat(name).await;
+                has_any = !stat
+                    .is_ok_and(|of| of.is_none_or(|of| excludes.ignores(name, of.is_directory())));
+                if has_any {
+                    break;
+                }
+            }
+            if !has_any {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    pub(super) async fn remove_all(&mut self, lookout: &mut dyn Lookout) -> Result<()> {
+    /// Lets a preview count the removals that a sync would have to decide on.
+    pub(super) async fn foresee(&self, path: &Path, view: &View) -> Result<()> {
+        match view.action {
+            _ if self.preview.is_none() || self.sides.cluster.is_none() => {}
+            Action::Remove(side) if self.may_change(side) => self.removals.lock().add(path, false),
+            Action::Copy { to, .. } if view.base.is_none() && self.may_change(to) => {
+                let new = view.stats[to.other()].expect("a copy has an original");
+                for (old, record) in self.former_names(to.other(), new)? {
+                    if new.is_unwritten_since(&record.sides()[to.other()]) {
+                        self.removals.lock().renamed.push(&old);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Decides on the removals that the scan has found, and then makes its copies and these removals.
+    pub(super) async fn finish_pass(&mut self, lookout: &mut dyn Lookout) -> Result<()> {
         let removals = self.removals.get_mut();
         let (mut files, directories) = (take(&mut removals.files), take(&mut removals.directories));
-        if files.is_empty() && directories.is_empty() {
-            return Ok(());
+        if self.preview.is_some() {
+            let renamed = take(&mut removals.renamed);
+            let renamed = BTreeSet::from_iter(renamed.iter());
+            return self
+                .may_remove(files.iter().filter(|path| !renamed.contains(path)))
+                .await
+                .map(drop);
         }
-        let places = lookout.new_places(&self.sides, !directories.is_empty()).await?;
-        if places.is_whole() {
-            self.agenda.get_mut().report.recount();
+        if !files.is_empty() || !directories.is_empty() {
+            let places = lookout.new_places(&self.sides, !directories.is_empty()).await?;
+            if places.is_whole() {
+                self.agenda.get_mut().report.recount();
+            }
+            self.scan(places).await?;
         }
-        self.scan(places).await?;
+        let may_go_on = self.may_remove(files.iter()).await?;
+        for batch in self.backlog.take().unwrap_or_default().into_inner().into_batches() {
+            match may_go_on {
+                true => self.sync_files(batch, Stage::Copy).await?,
+                false => {
+                    batch.iter().for_each(|path| self.agenda.get_mut().waiting.add(path, true))
+                }
+            }
+        }
         // What has vanished only now belongs to a later round.
         let removals = self.removals.get_mut();
         (removals.files, removals.directories) = Default::default();
-        if !self.may_remove(&files).await? {
+        if !may_go_on {
             files
                 .iter()
                 .chain(directories.iter())
@@ -137,7 +186,7 @@ impl Run<'_> {
         }
         while !files.is_empty() {
             self.ensure_in_place().await?;
-            self.sync_files(files.take(BATCH_ENTRIES), true).await?;
+            self.sync_files(files.take(BATCH_ENTRIES), Stage::Remove).await?;
         }
         for path in directories.iter().rev() {
             self.tolerate(path, self.remove_directory(path).await)?;
@@ -145,19 +194,26 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn may_remove(&mut self, files: &PathList) -> Result<bool> {
-        // A file that was renamed meanwhile has no record here.
-        let count = files
-            .iter()
-            .map(|path| Ok(u64::from(self.sides.base.get(path)?.is_some())))
-            .sum::<Result<u64>>()?;
+    async fn may_remove(&mut self, files: impl Iterator<Item = &Path>) -> Result<bool> {
+        let (mut count, mut routine) = (0, 0);
+        for path in files {
+            // A file that was renamed meanwhile has no record here.
+            if self.sides.base.get(path)?.is_some() {
+                (count, routine) = (count + 1, routine + u64::from(is_loose_in_git(path)));
+            }
+        }
         if count == 0 {
-            return Ok(true);
+            return Ok(self.removals.get_mut().held == 0);
         }
         self.ensure_in_place().await?;
         self.removals.get_mut().is_wary |= self.has_empty_side().await?;
         let limit = self.sides.options.max_delete;
-        Ok(self.removals.get_mut().admit(count, || self.sides.base.files(), limit, Instant::now()))
+        Ok(self.removals.get_mut().admit(
+            (count, routine),
+            || self.sides.base.files(),
+            limit,
+            Instant::now(),
+        ))
     }
 
     async fn remove_directory(&self, path: &Path) -> Result<()> {

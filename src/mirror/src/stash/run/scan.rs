@@ -3,6 +3,7 @@
 use std::mem::take;
 use std::path::{Path, PathBuf};
 
+use super::files::Stage;
 use super::{BATCH_BYTES, BATCH_ENTRIES, Run};
 use crate::entry::top;
 use crate::error::{Locate, Result};
@@ -11,7 +12,7 @@ use crate::path_list::PathList;
 use crate::scope::Scope;
 use crate::stash::decide::Side;
 use crate::stash::names::{conflict_origin, is_temporary_of};
-use crate::stash::sides::{Stats, unsupported};
+use crate::stash::sides::{Stats, largest, unsupported};
 
 const STATS_AT_ONCE: usize = 256;
 
@@ -58,7 +59,7 @@ impl Run<'_> {
         while let Some(directory) = found.directories.pop().or_else(|| found.vanished.pop()) {
             self.scan_directory(&directory, &mut found).await?;
         }
-        self.sync_files(found.files, false).await
+        self.sync_files(found.files, Stage::Scan).await
     }
 
     async fn is_settled_directory(&self, path: &Path) -> Result<bool> {
@@ -99,7 +100,7 @@ impl Run<'_> {
     async fn sort_out(&mut self, mut names: Vec<Name>, found: &mut Found) -> Result<()> {
         let options = self.sides.options;
         for (path, _) in
-            names.extract_if(.., |(path, _)| path != top() && options.excludes.ignores(path))
+            names.extract_if(.., |(path, _)| path != top() && options.excludes.ignores_all(path))
         {
             self.sides.base.set(&path, None)?;
             if is_temporary_of(options.id, &path) && self.preview.is_none() {
@@ -125,13 +126,19 @@ impl Run<'_> {
             }
             if found.files.len() >= BATCH_ENTRIES || found.bytes >= BATCH_BYTES {
                 found.bytes = 0;
-                self.sync_files(take(&mut found.files), false).await?;
+                self.sync_files(take(&mut found.files), Stage::Scan).await?;
             }
         }
         Ok(())
     }
 
     fn classify(&mut self, path: PathBuf, stats: Stats, found: &mut Found) -> Result<()> {
+        let excludes = &self.sides.options.excludes;
+        if path != top()
+            && stats.iter().flatten().any(|of| excludes.ignores(&path, of.is_directory()))
+        {
+            return self.sides.base.set(&path, None);
+        }
         let report = &mut self.agenda.get_mut().report;
         if conflict_origin(&path).is_some() {
             report.conflicts.add(&path, "");
@@ -147,9 +154,19 @@ impl Run<'_> {
                 true => found.vanished.push(path),
                 false => found.directories.push(path),
             }
-        } else if !self.sides.base.get(&path)?.is_some_and(|record| record.matches(stats)) {
-            found.bytes += stats.iter().flatten().map(|stat| stat.size).max().unwrap_or(0);
-            found.files.push(path);
+        } else if self.sides.suspects.covers(&path)
+            || !self.sides.base.get(&path)?.is_some_and(|record| record.matches(stats))
+        {
+            match &self.backlog {
+                // That is neither a removal nor a rename, and a look at it could read both files.
+                Some(backlog) if stats.iter().all(Option::is_some) => {
+                    backlog.lock().add(&path, largest(stats));
+                }
+                _ => {
+                    found.bytes += largest(stats);
+                    found.files.push(path);
+                }
+            }
         }
         Ok(())
     }

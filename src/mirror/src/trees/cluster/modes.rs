@@ -1,21 +1,10 @@
-//! Modes for copies that have no ACLs.
-//!
-//! With an ACL, the group bits of a mode are its mask. A copy with that mode alone would give the group all that any named
-//! user has. So a *plain* mode has the rights of the group itself there.
+//! The [plain modes](crate::acl) of a cluster, for copies that have no ACLs.
 
 use ministry_client::{Attributes, FileKind, FsError, InodeId, SetAttributes, XattrMode};
 
 use super::{Top, stat_of};
-use crate::acl::{ACCESS, Acl, DEFAULT, GROUP, MASK, OTHER};
+use crate::acl::{ACCESS, Acl, DEFAULT, GROUP, MASK, OTHER, for_other_group, group_of, with_group};
 use crate::entry::Stat;
-
-fn group_of(mode: u32) -> u32 {
-    mode >> 3 & 0o7
-}
-
-fn with_group(mode: u32, rights: u32) -> u32 {
-    mode & !0o070 | rights << 3
-}
 
 impl Top {
     async fn acl(&self, inode: InodeId, name: &[u8]) -> Result<Option<Acl>, FsError> {
@@ -32,23 +21,21 @@ impl Top {
             && of.kind != FileKind::Symlink
             && let Some(acl) = self.acl(of.inode, ACCESS).await?
         {
-            stat.mode = with_group(stat.mode, group_of(stat.mode) & acl.rights(GROUP).unwrap_or(0));
+            stat.mode = acl.plain(stat.mode);
         }
         Ok(stat)
     }
 
-    /// Prepares an object for a plain mode, and returns the mode to set. The mask changes as the rights of the group do.
+    /// Prepares an object for a plain mode, and returns the mode to set.
     pub(super) async fn prepare_mode(&self, inode: InodeId, plain: u32) -> Result<u32, FsError> {
         let Some(mut acl) = self.acl(inode, ACCESS).await? else { return Ok(plain) };
-        let Some((at, mask)) = acl.position(GROUP).zip(acl.rights(MASK)) else { return Ok(plain) };
-        let (has, wants) = (u32::from(acl.0[at]) & mask, group_of(plain));
-        if wants & !has != 0 {
-            acl.0[at] |= wants as u8;
+        let (mode, has_changed) = acl.prepare(plain);
+        if has_changed {
             self.client
                 .setxattr(&self.caller, inode, ACCESS, acl.0.into(), XattrMode::Either)
                 .await?;
         }
-        Ok(with_group(plain, if wants == 0 && has != 0 { 0 } else { mask & !has | wants }))
+        Ok(mode)
     }
 
     /// Gives a new object the attributes of a model, and returns the mode to set. If the model is gone or closed to the
@@ -73,7 +60,7 @@ impl Top {
         }
         let group = SetAttributes { gid: Some(model.gid), ..Default::default() };
         let plain = match client.setattr(caller, inode, group).await {
-            Err(FsError::NotPermitted) => with_group(plain, group_of(plain) & plain),
+            Err(FsError::NotPermitted) => for_other_group(plain),
             changed => changed.map(|_| plain)?,
         };
         self.first_mode(directory, plain).await
