@@ -58,6 +58,14 @@ groups:
         annotations:
           summary: 'A schedule of snapshots is overdue.'
           runbook_url: docs/operations/runbooks/snapshot-overdue.md
+      - alert: MinistryBackupOverdue
+        expr: 'ministry_president_overdue_backups > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'A backup is overdue.'
+          runbook_url: docs/operations/runbooks/backup-overdue.md
       - alert: MinistrySnapshotsFillDisks
         expr: 'increase(ministry_storekeeper_saved_bytes_total[1d]) > ministry_node_disk_available_bytes and ministry_node_disk_available_bytes / ministry_node_disk_bytes < 0.25'
         for: 5m

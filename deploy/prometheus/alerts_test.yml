@@ -139,6 +139,24 @@ tests:
             exp_annotations:
               summary: 'A schedule of snapshots is overdue.'
               runbook_url: docs/operations/runbooks/snapshot-overdue.md
+  - name: MinistryBackupOverdue
+    interval: 15s
+    input_series:
+      - series: 'ministry_president_overdue_backups{node="aa"}'
+        values: '1x60'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryBackupOverdue
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MinistryBackupOverdue
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'A backup is overdue.'
+              runbook_url: docs/operations/runbooks/backup-overdue.md
   - name: MinistrySnapshotsFillDisks
     interval: 15s
     input_series:

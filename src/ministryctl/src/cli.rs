@@ -1,6 +1,7 @@
 //! The command line of `ministryctl`.
 
 pub mod audit;
+pub mod backup;
 pub mod balance;
 pub mod check;
 pub mod feed;
@@ -163,6 +164,12 @@ pub enum Command {
     /// Take, list and delete snapshots: read-only copies of one moment of a volume.
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Record backups, so that the cluster warns of an overdue one.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Save the volumes, quotas, trashes, schedules, pools and grants in a file, and restore them.
+    #[command(subcommand)]
+    Settings(backup::SettingsCommand),
     /// Manage volumes: the trees that have quotas, a trash or limited clients.
     #[command(subcommand)]
     Volume(volume::VolumeCommand),

@@ -18,6 +18,7 @@ mod failure;
 mod mount;
 mod render;
 mod renewal;
+mod snapshot_hold;
 mod table;
 mod watchdog;
 
@@ -58,7 +59,10 @@ fn main() -> ExitCode {
 }
 
 fn parse(is_json: bool) -> Result<Cli, Failure> {
-    let matches = cli::help::command().try_get_matches();
+    let matches = cli::help::command().try_get_matches().or_else(|error| {
+        let words = mount::with_options_first(&cli::help::command(), std::env::args_os());
+        words.and_then(|words| cli::help::command().try_get_matches_from(words).ok()).ok_or(error)
+    });
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         let message = match error.kind() {
             _ if !error.use_stderr() => None,

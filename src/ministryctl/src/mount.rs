@@ -12,6 +12,7 @@
 //! mounted, and paths are resolved only up to the mount point.
 
 mod addresses;
+mod argument_order;
 mod background;
 mod cache_size;
 mod channel;
@@ -41,6 +42,7 @@ use crate::cli::Global;
 use crate::failure::{Failure, Kind};
 use crate::mount::plan::Plan;
 
+pub use argument_order::with_options_first;
 pub use helper::Helper;
 pub use serve::mounting_user;
 pub use source::Source;

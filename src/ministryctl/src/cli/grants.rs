@@ -42,7 +42,7 @@ impl GrantArgs {
     }
 }
 
-fn user_and_group(text: &str) -> Result<Squash, &'static str> {
+pub fn user_and_group(text: &str) -> Result<Squash, &'static str> {
     let parse = |(uid, gid): (&str, &str)| {
         Some(Squash::All { uid: uid.parse().ok()?, gid: gid.parse().ok()? })
     };

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("use files without a mount", &["ls", "cat", "get", "put"]),
     (
         "manage directories and backups",
-        &["volume", "quota", "trash", "snapshot", "mirror", "manifest"],
+        &["volume", "quota", "trash", "snapshot", "mirror", "manifest", "backup", "settings"],
     ),
     ("see the cluster", &["status", "doctor", "events", "roles", "ministries", "pools", "pgs"]),
     ("find a cause", &["top", "profile", "where", "leases", "why"]),

@@ -15,7 +15,7 @@ run can be repeated. Exits with 1 if a path was left out.
 
 Examples:
   ministryctl mirror /srv/old :/imported --dry-run
-  ministryctl mirror home:/team /backup/team --follow --max-delete 10000
+  ministryctl mirror home:/team /backup/team --follow --delete-limit 10000
   ministryctl mirror :/team far:/team --snapshots --follow
   ministryctl mirror home:/data far:/data --manifest data.jsonl --from /mnt/usb/data")]
 pub struct MirrorArgs {
@@ -41,6 +41,12 @@ pub struct MirrorArgs {
     /// TARGET keeps so many copies of scheduled snapshots [default: 64].
     #[arg(long, value_name = "COUNT", requires = "snapshots", value_parser = clap::value_parser!(u8).range(1..128))]
     pub keep_snapshots: Option<u8>,
+    /// Fail if the newest snapshot is older than this. Without it, one that is older than 25h gives a warning.
+    #[arg(long, value_name = "TIME", requires = "snapshots", value_parser = units::timeout)]
+    pub max_age: Option<Duration>,
+    /// Copy the snapshot even if TARGET has a later state, and so take TARGET back.
+    #[arg(long, requires = "snapshots", conflicts_with = "follow")]
+    pub allow_older: bool,
     /// With --follow, also pass over the whole tree this often [default: 1d].
     #[arg(long, value_name = "TIME", requires = "follow", value_parser = units::timeout)]
     pub rescan: Option<Duration>,
@@ -56,6 +62,9 @@ pub struct MirrorArgs {
     pub from: Vec<PathBuf>,
     /// Fail rather than delete more files than this; with --follow, between two rescans.
     #[arg(long, value_name = "COUNT")]
+    pub delete_limit: Option<u64>,
+    /// The same, but it also lets an empty SOURCE empty TARGET.
+    #[arg(long, value_name = "COUNT", conflicts_with = "delete_limit")]
     pub max_delete: Option<u64>,
     /// Remove what SOURCE lacks before anything is copied, to free space. Moved files are then copied again.
     #[arg(long, conflicts_with = "manifest")]

@@ -15,10 +15,11 @@ pub enum SnapshotCommand {
     /// Take a snapshot of a volume, with its nested ones. It then is PATH/.snapshots/NAME.
     #[command(after_help = "\
 It has every change that had returned at one moment, on any mount. Writers pause briefly.
-A directory that is no volume becomes one. If the name exists, nothing is taken.
+A directory that is no volume becomes one. If the name exists, it only warns.
 
 Examples:
-  ministryctl snapshot create /mnt/ministry/team before-upgrade")]
+  ministryctl snapshot create /mnt/ministry/team
+  ministryctl snapshot create /mnt/ministry/team before-upgrade-$(date +%FT%H-%M)")]
     Create {
         #[command(flatten)]
         volume: VolumeArgs,
@@ -61,9 +62,11 @@ Examples:
     /// Take snapshots regularly, and delete the older ones of these.
     #[command(after_help = "\
 Days and weeks are those of UTC. Snapshots are deleted only when a new one is complete.
+It replaces the whole schedule unless you give --update, and lists the snapshots that this will delete.
 
 Examples:
   ministryctl snapshot schedule /mnt/ministry/team --every 1h --keep 24 --daily 7
+  ministryctl snapshot schedule /mnt/ministry/team --update --keep 48
   ministryctl snapshot schedule /mnt/ministry/team --off")]
     Schedule(ScheduleArgs),
     /// Show the space that the snapshots of the volumes around PATH keep.
@@ -88,7 +91,7 @@ Examples:
     },
     /// Make a file or directory as it is in a snapshot.
     #[command(after_help = "\
-An operator's restore first takes a snapshot. One with --identity keeps what it replaces under another name.
+An operator's restore first takes a snapshot. One with --identity keeps the earlier state under another name.
 It is not atomic, and can be repeated.
 
 Examples:
@@ -161,18 +164,21 @@ pub struct ScheduleArgs {
     #[command(flatten)]
     pub volume: VolumeArgs,
     /// Take one in each period of this length.
-    #[arg(long, value_name = "TIME", value_parser = units::time, required_unless_present = "off")]
+    #[arg(long, value_name = "TIME", value_parser = units::time, required_unless_present_any = ["off", "update"])]
     pub every: Option<Duration>,
     /// Keep so many of the newest.
-    #[arg(long, value_name = "COUNT", required_unless_present = "off")]
+    #[arg(long, value_name = "COUNT", required_unless_present_any = ["off", "update"])]
     pub keep: Option<u32>,
-    /// Also keep the last one of each of so many days.
-    #[arg(long, value_name = "COUNT", default_value_t = 0)]
-    pub daily: u32,
-    /// Also keep the last one of each of so many weeks.
-    #[arg(long, value_name = "COUNT", default_value_t = 0)]
-    pub weekly: u32,
+    /// Also keep the last one of each of so many days [default: 0].
+    #[arg(long, value_name = "COUNT")]
+    pub daily: Option<u32>,
+    /// Also keep the last one of each of so many weeks [default: 0].
+    #[arg(long, value_name = "COUNT")]
+    pub weekly: Option<u32>,
+    /// Keep the present values of the options that are left out.
+    #[arg(long)]
+    pub update: bool,
     /// Remove the schedule. Its snapshots stay.
-    #[arg(long, conflicts_with_all = ["every", "keep", "daily", "weekly"])]
+    #[arg(long, conflicts_with_all = ["every", "keep", "daily", "weekly", "update"])]
     pub off: bool,
 }

@@ -25,7 +25,7 @@ pub enum StashCommand {
         /// The local folder.
         folder: PathBuf,
     },
-    /// End the pairing. All files stay on both sides.
+    /// End the pairing. All files stay on both sides, and so do the excluded patterns.
     Forget {
         /// The local folder.
         folder: PathBuf,
@@ -39,7 +39,7 @@ pub struct CreateArgs {
     pub directory: String,
     /// The local folder. One of the two is created if it is missing.
     pub folder: PathBuf,
-    /// Do not sync names that match, or paths from the top if it has a '/'; can be repeated.
+    /// Do not sync what matches, as in .gitignore and with braces; can be repeated.
     #[arg(long, value_name = "GLOB")]
     pub exclude: Vec<String>,
     /// Change nothing in the cluster. Local edits stay local.
@@ -51,7 +51,7 @@ pub struct CreateArgs {
     /// Keep the local versions that a sync replaces or removes for this time.
     #[arg(long, value_name = "TIME", default_value = "30d", value_parser = units::timeout)]
     pub keep: Duration,
-    /// Above this size, the oldest of them go earlier.
+    /// Above this size, the oldest of them go earlier. A number without a unit means bytes.
     #[arg(long, value_name = "SIZE", default_value = "10G", value_parser = |text: &str| units::size(text, 1))]
     pub keep_size: u64,
     /// Folder with a client's credentials for DIRECTORY.
@@ -73,6 +73,9 @@ pub struct SyncArgs {
     /// Remove up to so many files [default: 100 or a tenth of all, and none if a side is empty].
     #[arg(long, value_name = "COUNT")]
     pub max_delete: Option<u64>,
+    /// Read all local files, whatever their times say.
+    #[arg(long)]
+    pub checksum: bool,
 }
 
 /// `edit`.
@@ -81,6 +84,7 @@ pub struct SyncArgs {
 COMMAND gets the path of the copy in place of each argument {}, or else as its last argument, and in
 MINISTRY_FILE. If it succeeds, the copy replaces FILE. Exits with 6 if somebody else has changed FILE
 meanwhile, and with 1 if COMMAND fails. A changed copy is then kept, and its path is printed.
+So is its folder if COMMAND leaves other files there, or may still be running.
 
 Examples:
   ministryctl edit /mnt/ministry/app.conf -- vi

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use ministry_types::units;
 
 use super::identity::IdentityArgs;
+use super::usage::{self, Limit};
 
 /// The retentions that can be set.
 const KEEP_SECONDS: std::ops::RangeInclusive<u64> = 1..=3660 * 24 * 3600;
@@ -17,9 +18,10 @@ pub enum TrashCommand {
     /// Keep what is removed from a directory tree. Makes it a volume.
     #[command(after_help = "\
 What is in the trash already keeps its expiry. Data that is overwritten or truncated is not kept.
+No quota counts the trash, so without --max-bytes it can fill the disks. An option that is left out stays.
 
 Examples:
-  ministryctl trash set /home --keep 7d
+  ministryctl trash set /home --keep 7d --max-bytes 100G
   ministryctl trash set /home/ann/build --keep off")]
     Set(SetArgs),
     /// List what was removed at and below a path, the newest first.
@@ -52,15 +54,18 @@ pub struct SetArgs {
     #[arg(long)]
     pub fs_path: bool,
     /// A time such as 12h or 7d; 'off'; or 'inherit' for that of the enclosing volume.
-    #[arg(long, value_name = "TIME", value_parser = keep)]
-    pub keep: Keep,
+    #[arg(long, value_name = "TIME", value_parser = keep, required_unless_present = "max_bytes")]
+    pub keep: Option<Keep>,
+    /// A size such as 100G, or 'none'. Above it, older versions of a name leave early, and then the oldest removals.
+    #[arg(long, value_name = "SIZE", value_parser = usage::bytes)]
+    pub max_bytes: Option<Limit>,
 }
 
 /// A retention. `None`: that of the enclosing volume.
 #[derive(Debug, Clone, Copy)]
 pub struct Keep(pub Option<Duration>);
 
-fn keep(text: &str) -> Result<Keep, String> {
+pub fn keep(text: &str) -> Result<Keep, String> {
     match text {
         "inherit" => Ok(Keep(None)),
         "off" => Ok(Keep(Some(Duration::ZERO))),
@@ -110,6 +115,9 @@ pub struct RestoreArgs {
     /// Also restore what was removed from a directory before the directory itself, and used journals of databases.
     #[arg(long)]
     pub all: bool,
+    /// Only list what would be restored.
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 /// `trash purge`.

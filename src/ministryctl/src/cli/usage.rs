@@ -60,11 +60,11 @@ fn limit(text: &str, number: Result<u64, String>) -> Result<Limit, String> {
     }
 }
 
-fn bytes(text: &str) -> Result<Limit, String> {
+pub fn bytes(text: &str) -> Result<Limit, String> {
     limit(text, units::size(text, 1))
 }
 
-fn files(text: &str) -> Result<Limit, String> {
+pub fn files(text: &str) -> Result<Limit, String> {
     limit(text, units::number(text))
 }
 

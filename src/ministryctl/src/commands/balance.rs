@@ -51,7 +51,10 @@ pub async fn pin(global: &Global, args: &PinArgs, pinned: bool) -> Result<(), Fa
 }
 
 /// Gives an order, and returns the state after it.
-async fn give(access: &mut Access, order: &BalanceOrder) -> Result<BalanceStatus, Failure> {
+pub(super) async fn give(
+    access: &mut Access,
+    order: &BalanceOrder,
+) -> Result<BalanceStatus, Failure> {
     access
         .change(Repeat::Harmless, |client, context| async move {
             client.set_balance(context, order.clone()).await

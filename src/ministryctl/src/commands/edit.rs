@@ -1,8 +1,10 @@
 //! `edit`: runs a command on a private copy of a file. It has no session meanwhile, so nobody waits for it.
 
 use std::ffi::OsString;
+use std::io::{IsTerminal, PipeReader, PipeWriter, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use ministry_client::FsError;
@@ -10,6 +12,7 @@ use ministry_mirror::edit::Checkout;
 use ministry_mirror::{ClusterTree, Tally};
 use ministry_report::schema::EditOut;
 use ministry_types::text::{PathText, printable};
+use rustix::io::{FdFlags, fcntl_setfd, ioctl_fionbio};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
@@ -20,6 +23,9 @@ use super::trees::{Remote, Trees, attend, explain, in_cluster, interrupted};
 use crate::cli::Global;
 use crate::cli::stash::EditArgs;
 use crate::failure::{Failure, Kind};
+
+/// No person edits a file within this time.
+const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// `edit`.
 pub async fn run(global: &Global, args: &EditArgs) -> Result<(), Failure> {
@@ -43,16 +49,42 @@ pub async fn run(global: &Global, args: &EditArgs) -> Result<(), Failure> {
     };
     let checkout =
         edit.connected(async |tree, name| Checkout::begin(tree, name, &edit.tally).await).await?;
+    let (began, mut survivors) = (Instant::now(), Survivors::new()?);
     let ended = run_command(&args.command, &checkout.path()).await;
+    // A graphical editor hands its file to another process.
+    let has_returned_at_once = began.elapsed() < AT_ONCE && std::io::stdin().is_terminal();
     let has_changed = checkout.has_changed(&edit.tally).await.map_err(explain);
-    let is_worth_keeping = !matches!(has_changed, Ok(false)) && checkout.path().exists();
+    let is_unchanged = matches!(has_changed, Ok(false));
     let outcome = match ended.and(has_changed) {
         Ok(true) => edit.publish(&checkout).await.map(|()| "published"),
         other => other.map(|_| "unchanged"),
     };
-    let mut out = EditOut { file: args.file.text(), outcome: "failed", copy: None };
+    let is_unpublished = outcome.is_err() && !is_unchanged && checkout.path().exists();
+    let reason = match outcome {
+        _ if checkout.has_company().await => Some("the command has left other files there"),
+        Ok(_) if is_unchanged && (has_returned_at_once || survivors.exist()) => {
+            Some("the command may still be running; what it saves now is not published")
+        }
+        _ => None,
+    };
+    let mut out = EditOut { file: args.file.text(), outcome: "failed", ..EditOut::default() };
+    if is_unpublished || reason.is_some() {
+        let copy = checkout.keep().await;
+        (out.copy, out.folder) =
+            (is_unpublished.then(|| copy.text()), copy.parent().map(Path::text));
+    }
+    if let Some((folder, reason)) = out.folder.as_ref().zip(reason) {
+        eprintln!("note: {} is kept, because {reason}", printable(folder));
+    }
     let failure = match outcome {
         Ok(outcome) => {
+            let has_braces =
+                |word: &OsString| word != "{}" && word.to_string_lossy().contains("{}");
+            if is_unchanged && args.command.iter().any(has_braces) {
+                eprintln!(
+                    "warning: only a whole argument {{}} stands for the copy; in a script, use \"$MINISTRY_FILE\""
+                );
+            }
             return print(global, &EditOut { outcome, ..out }, |out| {
                 format!("{}: {outcome}\n", printable(&out.file))
             });
@@ -62,12 +94,26 @@ pub async fn run(global: &Global, args: &EditArgs) -> Result<(), Failure> {
     if failure.kind == Kind::Conflict {
         out.outcome = "conflict";
     }
-    if is_worth_keeping {
-        out.copy = Some(checkout.keep().await.text());
-    }
     print(global, &out, |_| String::new())?;
     let kept = out.copy.map(|copy| format!("; your version is kept in {copy}")).unwrap_or_default();
     Err(Failure::text(failure.kind, format!("{:#}{kept}", failure.error)))
+}
+
+/// Notices the processes that a command leaves behind. They inherit one end of a pipe.
+struct Survivors(PipeReader, Option<PipeWriter>);
+
+impl Survivors {
+    fn new() -> std::io::Result<Survivors> {
+        let (reader, writer) = std::io::pipe()?;
+        fcntl_setfd(&writer, FdFlags::empty())?;
+        ioctl_fionbio(&reader, true)?;
+        Ok(Survivors(reader, Some(writer)))
+    }
+
+    fn exist(&mut self) -> bool {
+        self.1 = None;
+        !matches!(self.0.read(&mut [0]), Ok(0))
+    }
 }
 
 struct Edit<'a> {

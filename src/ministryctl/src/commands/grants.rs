@@ -58,7 +58,7 @@ pub async fn limit(global: &Global, args: &LimitArgs) -> Result<(), Failure> {
     show(global, &mut access, [(id, grant)].into()).await
 }
 
-async fn grants(access: &mut Access) -> Result<BTreeMap<ClientId, Grant>, Failure> {
+pub(super) async fn grants(access: &mut Access) -> Result<BTreeMap<ClientId, Grant>, Failure> {
     access
         .change(Repeat::Harmless, |client, context| async move { client.grants(context).await })
         .await

@@ -44,17 +44,9 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
         ));
     }
     let before = access.status().await?.applied;
-    let ministry = if replication.is_some() {
-        let create = async |access: &mut Access| {
-            let created = access.change(Repeat::Never, |client, context| {
-                let path = top.label();
-                async move { client.create_ministry(context, inode, path, replication).await }
-            });
-            created.await
-        };
-        in_turn(global, &mut access, create).await?
-    } else {
-        split(global, &mut access, args, inode).await?
+    let ministry = match replication {
+        Some(replication) => create_with_pool(global, &mut access, &top, replication).await?,
+        None => split(global, &mut access, args, inode).await?,
     };
     if args.wait {
         wait_until_serving(&mut access, ministry, before).await?;
@@ -69,6 +61,21 @@ pub async fn create(global: &Global, args: &MinistryCreateArgs) -> Result<(), Fa
             printable(&out.path)
         ),
     })
+}
+
+pub(super) async fn create_with_pool(
+    global: &Global,
+    access: &mut Access,
+    top: &target::Directory,
+    replication: Replication,
+) -> Result<MinistryId, Failure> {
+    let create = async |access: &mut Access| {
+        let created = access.change(Repeat::Never, |client, context| async move {
+            client.create_ministry(context, top.inode, top.label(), Some(replication)).await
+        });
+        created.await
+    };
+    in_turn(global, access, create).await
 }
 
 async fn split(
@@ -115,7 +122,7 @@ async fn in_turn<T>(
     }
 }
 
-async fn wait_until_serving(
+pub(super) async fn wait_until_serving(
     access: &mut Access,
     ministry: MinistryId,
     before: LogIndex,

@@ -113,6 +113,7 @@ fn options(args: &MirrorArgs) -> Options {
     (options.deletes_first, options.forgets_unmounted) =
         (args.delete_before, args.forget_unmounted);
     options.ignores_refused_attributes = args.ignore_refused_attributes;
+    (options.delete_limit, options.allows_older) = (args.delete_limit, args.allow_older);
     options.one_file_system = args.one_file_system;
     options
 }

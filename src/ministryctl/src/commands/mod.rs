@@ -2,6 +2,7 @@
 
 mod argument;
 mod audit;
+mod backup;
 mod balance;
 mod check;
 mod clerks;
@@ -37,9 +38,11 @@ mod quota;
 mod remove;
 mod renew;
 mod rescue;
+mod retention;
 mod revive;
 mod revoke;
 mod scrub;
+mod settings;
 mod snapshot;
 mod spread;
 mod stash;
@@ -113,6 +116,8 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Put(args) => files::copy(&global, &args, files::Direction::Put).await,
         Command::Rm(args) => remove::run(&global, &args).await,
         Command::Snapshot(command) => snapshot::run(&global, &command).await,
+        Command::Backup(command) => backup::run(&global, &command).await,
+        Command::Settings(command) => Box::pin(settings::run(&global, &command)).await,
         Command::Volume(command) => volume::run(&global, &command).await,
         Command::Trash(command) => trash::run(&global, &command).await,
         Command::Quota(command) => quota::run(&global, &command).await,

@@ -132,8 +132,11 @@ pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
         let (health, unknown) = health(&access, &status).await;
         let files = named_files(&health);
         let paths = files.iter().copied().zip(paths::of_files(&access, &files).await).collect();
-        let snapshots = super::snapshot::space::findings(global, &status).await;
-        let further = [local, snapshots, of_health(&health, &paths), unknown].concat();
+        let (snapshots, retention) = tokio::join!(
+            super::snapshot::space::findings(global, &status),
+            super::retention::findings(global, &status)
+        );
+        let further = [local, snapshots, retention, of_health(&health, &paths), unknown].concat();
         Ok::<_, Failure>(report::doctor(&status, &stuck, further))
     };
     match args.watch {

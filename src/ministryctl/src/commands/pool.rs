@@ -23,10 +23,18 @@ pub async fn set(global: &Global, args: &PoolSetArgs) -> Result<(), Failure> {
     let replication =
         Replication { min: args.min_replicas.unwrap_or(min), max: args.replicas.unwrap_or(max) };
     replication.check().map_err(|why| Failure::text(Kind::Usage, why))?;
+    set_replication(&mut access, pool, replication).await?;
+    list(global).await
+}
+
+pub(super) async fn set_replication(
+    access: &mut Access,
+    pool: PoolId,
+    replication: Replication,
+) -> Result<(), Failure> {
     access
         .change(Repeat::Harmless, |client, context| async move {
             client.set_replication(context, pool, replication).await
         })
-        .await?;
-    list(global).await
+        .await
 }

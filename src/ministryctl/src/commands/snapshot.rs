@@ -6,10 +6,10 @@ mod history;
 mod listing;
 mod reader;
 mod restore;
+pub mod schedule;
 pub mod space;
 mod volumes;
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -17,25 +17,24 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::anyhow;
-use ministry_client::{Caller, Client};
+use ministry_report::schema::{CreatedSnapshotOut, SnapshotOut};
 use ministry_telemetry::progress::Progress;
 use ministry_types::Timestamp;
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::NAME_BYTES_MAX;
-use ministry_types::snapshots::{Schedule, Snapshot, SnapshotId, Snapshots, check_name, name_of};
-use ministry_types::text::{PathText, printable};
+use ministry_types::snapshots::{Snapshot, SnapshotId, Snapshots, check_name, name_of};
+use ministry_types::text::printable;
 use ministry_types::volumes::VolumeId;
 use ministry_wire::admin::AdminClient;
 use ministry_wire::snapshots::{SnapshotRequest, SnapshotStatus};
 use tokio::time::{Instant, sleep};
 
 use self::reader::Reader;
-use super::argument::{Argument, Last};
 use super::target::{self, Directory};
-use super::{place, print, volume};
+use super::{print, retention, volume};
 use crate::access::{Access, Repeat};
 use crate::cli::Global;
-use crate::cli::snapshot::{ScheduleArgs, SnapshotArgs, SnapshotCommand};
+use crate::cli::snapshot::{SnapshotArgs, SnapshotCommand};
 use crate::cli::volume::VolumeArgs;
 use crate::failure::{Failure, Kind};
 
@@ -85,17 +84,22 @@ async fn administer(global: &Global, command: &SnapshotCommand) -> Result<(), Fa
                 inner = Some(volume::volume_of(access, directory.inode).await?);
             }
             let table = ask(access, &SnapshotRequest::List).await?.table;
-            return listing::show(global, access, &table, inner).await;
+            return listing::show(global, access, &table, inner, &[]).await;
         }
-        SnapshotCommand::Schedule(args) => return schedule(global, access, args).await,
+        SnapshotCommand::Schedule(args) => return schedule::set(global, access, args).await,
         SnapshotCommand::Create { volume, name } => {
-            create(global, access, volume, name.clone()).await?
+            return create(global, access, volume, name.clone()).await;
         }
         SnapshotCommand::Delete { snapshot, dry_run } => {
             let (row, path) = find(access, snapshot).await?;
             if row.is_pinned {
                 return Err(
                     anyhow!("the snapshot is pinned: see 'ministryctl snapshot unpin'").into()
+                );
+            }
+            if retention::read(access).await?.is_held(row.id, retention::now()) {
+                eprintln!(
+                    "warning: a restore, a mirror or a mount has held this snapshot within the last hour"
                 );
             }
             if !dry_run {
@@ -114,14 +118,7 @@ async fn administer(global: &Global, command: &SnapshotCommand) -> Result<(), Fa
         }
         _ => unreachable!("a reader carries it out"),
     };
-    print(global, &listing::report(&row, path), |out| {
-        format!(
-            "snapshot {} of {} from {} {state}\n",
-            printable(&out.name),
-            printable(&out.path),
-            out.time
-        )
-    })
+    print(global, &listing::report(&row, path), |out| line(out, state))
 }
 
 /// Returns the operator's access to a cluster that can have snapshots.
@@ -212,17 +209,39 @@ async fn create(
     access: &mut Access,
     args: &VolumeArgs,
     name: Option<String>,
-) -> Result<((Snapshot, String), &'static str), Failure> {
+) -> Result<(), Failure> {
     name.as_deref().map_or(Ok(()), check_name).map_err(|why| anyhow!(why))?;
     let top = target::directory(access, &args.path, args.fs_path).await?;
     let table = ask(access, &SnapshotRequest::List).await?.table;
     let name = name.unwrap_or_else(|| unused_name(&table, VolumeId(top.inode), &time_name()));
-    if let Some(row) = table.find(VolumeId(top.inode), &name) {
-        return Ok(((row.clone(), top.label()), "exists already"));
+    let earlier = table.find(VolumeId(top.inode), &name);
+    let row = match earlier {
+        Some(row) => row.clone(),
+        None => {
+            let volume = prepare(global, access, &top).await?;
+            access.wait_long(global);
+            take(access, volume, &name).await?
+        }
+    };
+    let (snapshot, existed) = (listing::report(&row, top.label()), earlier.is_some());
+    if existed {
+        eprintln!(
+            "warning: no snapshot was taken, because one from {} has this name",
+            snapshot.time
+        );
     }
-    let volume = prepare(global, access, &top).await?;
-    access.wait_long(global);
-    Ok(((take(access, volume, &name).await?, top.label()), "is taken"))
+    print(global, &CreatedSnapshotOut { snapshot, existed }, |out| {
+        line(&out.snapshot, if existed { "exists already" } else { "is taken" })
+    })
+}
+
+fn line(out: &SnapshotOut, state: &str) -> String {
+    format!(
+        "snapshot {} of {} from {} {state}\n",
+        printable(&out.name),
+        printable(&out.path),
+        out.time
+    )
 }
 
 /// Shortens the last name if the suffix needs the room.
@@ -290,50 +309,4 @@ async fn await_end(
         progress.set(0, 0, text);
         sleep(LOOK_PAUSE).await;
     }
-}
-
-async fn schedule(
-    global: &Global,
-    access: &mut Access,
-    args: &ScheduleArgs,
-) -> Result<(), Failure> {
-    let ScheduleArgs { every, keep, daily, weekly, .. } = *args;
-    let schedule = every.zip(keep).map(|(every, keep)| Schedule { every, keep, daily, weekly });
-    schedule.as_ref().map_or(Ok(()), Schedule::check).map_err(|why| anyhow!(why))?;
-    let stranded = stranded_schedules(global, access, &args.volume).await?;
-    let (mut shown, mut table) =
-        (stranded.first().copied(), ask(access, &SnapshotRequest::List).await?.table);
-    if schedule.is_some() || stranded.is_empty() {
-        let top = target::directory(access, &args.volume.path, args.volume.fs_path).await?;
-        let volume = *shown.insert(VolumeId(top.inode));
-        if schedule.is_some() {
-            prepare(global, access, &top).await?;
-        } else if !table.schedules.contains_key(&volume) {
-            return Err(anyhow!(
-                "{} has no schedule: 'ministryctl snapshot list' shows all",
-                top.label()
-            )
-            .into());
-        }
-        table = ask(access, &SnapshotRequest::Schedule(volume, schedule)).await?.table;
-    }
-    for volume in stranded {
-        table = ask(access, &SnapshotRequest::Schedule(volume, None)).await?.table;
-    }
-    listing::show(global, access, &table, shown).await
-}
-
-/// Returns the removed volumes with a schedule that were created at a path.
-async fn stranded_schedules(
-    global: &Global,
-    access: &mut Access,
-    args: &VolumeArgs,
-) -> Result<BTreeSet<VolumeId>, Failure> {
-    let argument = Argument::new(&args.path, args.fs_path, Last::Target, global.timeout()).await?;
-    let resolve = async |client: &Client| Ok(argument.resolve(client, &Caller::root()).await);
-    let path = place::with_client(access, b"/", resolve).await?.0?.text();
-    let (table, all) =
-        (ask(access, &SnapshotRequest::List).await?.table, volume::volumes(access).await?);
-    let scheduled = all.iter().filter(|of| of.path == path && table.schedules.contains_key(&of.id));
-    volumes::removed(access, scheduled.map(|of| of.id).collect()).await
 }

@@ -39,6 +39,7 @@ pub async fn run(global: &Global, command: &StashCommand) -> Result<(), Failure>
         }
         StashCommand::Status { folder } => {
             let folder = Folder::open(folder)?;
+            warn_of_patterns(&folder)?;
             let stash = folder.offline()?;
             let found = attend(&stash.tally, Box::pin(stash.preview(&|_, _| ()))).await?;
             print(
@@ -50,24 +51,33 @@ pub async fn run(global: &Global, command: &StashCommand) -> Result<(), Failure>
         StashCommand::Forget { folder } => {
             let folder = Folder::open(folder)?;
             let directory = folder.pairing().directory.text();
-            let out = ForgottenOut {
-                directory,
-                kept: Box::pin(folder.forget()).await?.map(|kept| kept.text()),
-            };
-            print(global, &out, |out| {
+            let [kept, exclude] =
+                Box::pin(folder.forget()).await?.map(|of| of.map(|path| path.text()));
+            print(global, &ForgottenOut { directory, kept, exclude }, |out| {
+                let exclude = out
+                    .exclude
+                    .as_ref()
+                    .map(|file| format!("; the patterns in {file} stay for the next pairing"));
                 let kept =
                     out.kept.as_ref().map(|kept| format!("; earlier versions stay in {kept}"));
                 printable(&format!(
-                    "no longer paired with {}{}",
+                    "no longer paired with {}{}{}",
                     out.directory,
-                    kept.unwrap_or_default()
+                    kept.unwrap_or_default(),
+                    exclude.unwrap_or_default()
                 )) + "\n"
             })
         }
     }
 }
 
+fn warn_of_patterns(folder: &Folder) -> Result<(), Failure> {
+    folder.warnings()?.iter().for_each(|warning| eprintln!("warning: {}", printable(warning)));
+    Ok(())
+}
+
 async fn connect_and_sync(global: &Global, folder: Folder, args: &SyncArgs) -> Result<(), Failure> {
+    warn_of_patterns(&folder)?;
     let (pairing, mut global, mut has_waited) = (folder.pairing().clone(), global.clone(), false);
     global.admin = global.admin.or(pairing.admin);
     if global.address.is_empty() {
@@ -104,7 +114,7 @@ async fn sync(
     args: &SyncArgs,
 ) -> Result<(), Failure> {
     let (mut stash, doubt) = folder.online(tree).await?;
-    stash.options.max_delete = args.max_delete;
+    (stash.options.max_delete, stash.options.checksum) = (args.max_delete, args.checksum);
     if let Some(doubt) = doubt {
         eprintln!("ministryctl: {doubt}, so {}", pages::MERGE);
     }

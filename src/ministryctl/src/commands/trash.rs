@@ -11,6 +11,7 @@ use ministry_client::{TrashEntry, TrashEvent, TrashFilter};
 use ministry_report::schema::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};
 use ministry_report::text::{bytes, counted, printable, time};
 use ministry_telemetry::progress::Progress;
+use ministry_types::retention::RetentionChange;
 use ministry_types::text::from_bytes;
 use ministry_types::trash::TrashPolicy;
 use ministry_types::volumes::{VolumeId, VolumeSetting};
@@ -18,10 +19,11 @@ use ministry_types::{FsError, InodeId, Timestamp};
 
 use super::argument::{Argument, Last, explain};
 use super::connection::{self, Connection};
-use super::{print, target, volume};
+use super::{print, retention, target, volume};
 use crate::access::Access;
 use crate::cli::Global;
 use crate::cli::trash::{FilterArgs, SetArgs, TrashCommand};
+use crate::cli::usage::Limit;
 use crate::failure::{Failure, Kind};
 use crate::table;
 
@@ -29,6 +31,7 @@ use crate::table;
 enum Action {
     List,
     Restore,
+    DryRestore,
     Purge,
     DryPurge,
 }
@@ -38,6 +41,7 @@ impl Action {
         match self {
             Action::List => "found",
             Action::Restore => "restored",
+            Action::DryRestore => "would restore",
             Action::DryPurge => "would purge",
             Action::Purge => "purged",
         }
@@ -46,7 +50,7 @@ impl Action {
     fn explain(self, error: FsError) -> String {
         match error {
             FsError::Exists => "the name exists; rename it, or use --to",
-            FsError::Invalid if self == Action::Restore => {
+            FsError::Invalid if matches!(self, Action::Restore | Action::DryRestore) => {
                 "if its database was just restored, restore this path too before you open that"
             }
             FsError::CrossMinistry => "the directory is in another volume or pool",
@@ -65,6 +69,9 @@ pub async fn run(global: &Global, command: &TrashCommand) -> Result<(), Failure>
         TrashCommand::List(args) => (args, Action::List, None),
         TrashCommand::Purge(args) if args.dry_run => (&args.filter, Action::DryPurge, None),
         TrashCommand::Purge(args) => (&args.filter, Action::Purge, None),
+        TrashCommand::Restore(args) if args.dry_run => {
+            (&args.filter, Action::DryRestore, Some(args))
+        }
         TrashCommand::Restore(args) => (&args.filter, Action::Restore, Some(args)),
     };
     let argument =
@@ -96,23 +103,45 @@ pub async fn run(global: &Global, command: &TrashCommand) -> Result<(), Failure>
 }
 
 async fn set(global: &Global, args: &SetArgs) -> Result<(), Failure> {
-    let mut access = Access::open(global)?;
-    let directory = target::directory(&access, &args.path, args.fs_path).await?;
-    let (id, keep) = (VolumeId(directory.inode), args.keep.0);
-    // A directory that is no volume inherits already.
-    if keep.is_some() || volume::volumes(&mut access).await?.get(id).is_some() {
-        volume::ensure_volume(global, &mut access, &directory).await?;
-        let setting = VolumeSetting::Trash(keep.map(|keep| TrashPolicy { keep }));
-        volume::set_volume(global, &mut access, id, setting).await?;
+    let access = &mut Access::open(global)?;
+    let directory = target::directory(access, &args.path, args.fs_path).await?;
+    let (id, volumes) = (VolumeId(directory.inode), volume::volumes(access).await?);
+    let present = volumes.get(id).and_then(|of| of.settings.trash()).map(|policy| policy.keep);
+    let keep = args.keep.map_or(present, |keep| keep.0);
+    if args.max_bytes.is_some_and(|bound| bound.0.is_some()) {
+        retention::require(access, "--max-bytes").await?;
+        if keep.is_none() {
+            let text = format!(
+                "--max-bytes needs a time in --keep, because {} would have no trash of its own",
+                directory.label()
+            );
+            return Err(Failure::text(Kind::Usage, text));
+        }
     }
-    let out = TrashPolicyOut { path: directory.label(), keep_seconds: keep.map(|of| of.as_secs()) };
-    print(global, &out, |out| {
+    // A directory that is no volume inherits already.
+    if keep.is_some() || volumes.get(id).is_some() {
+        volume::ensure_volume(global, access, &directory).await?;
+        let setting = VolumeSetting::Trash(keep.map(|keep| TrashPolicy { keep }));
+        volume::set_volume(global, access, id, setting).await?;
+    }
+    let mut max_bytes = retention::read(access).await?.trash_bounds.get(&id).map(|of| of.max_bytes);
+    if let Some(Limit(wanted)) = args.max_bytes.filter(|wanted| wanted.0 != max_bytes) {
+        retention::change(access, RetentionChange::BoundTrash(id, wanted)).await?;
+        max_bytes = wanted;
+    }
+    let keep_seconds = keep.map(|of| of.as_secs());
+    print(global, &TrashPolicyOut { path: directory.label(), keep_seconds, max_bytes }, |out| {
         let fate = match keep {
             None => "treated as in the enclosing volume".to_owned(),
             Some(Duration::ZERO) => "not kept".to_owned(),
             Some(keep) => format!("kept for {}", TrashPolicy { keep }),
         };
-        format!("from now on, what is removed from {} is {fate}\n", printable(&out.path))
+        let bound = max_bytes.map(|max| format!("; its trash holds at most {}", bytes(max)));
+        format!(
+            "from now on, what is removed from {} is {fate}{}\n",
+            printable(&out.path),
+            bound.unwrap_or_default()
+        )
     })
 }
 
@@ -147,7 +176,7 @@ async fn carry_out(
         (connection, Progress::begin("searching the trash"));
     let mut out = TrashOut {
         path: from_bytes(&filter.path),
-        dry_run: action == Action::DryPurge,
+        dry_run: matches!(action, Action::DryPurge | Action::DryRestore),
         ..TrashOut::default()
     };
     let (mut newest, mut searched) = (BTreeMap::new(), (0, 1));
@@ -173,14 +202,12 @@ async fn carry_out(
         }
         progress.set(searched.0, searched.1, summary(&out, action));
     };
+    let to = to.map(|to| to.as_os_str().as_bytes());
     let result = match action {
         Action::List | Action::DryPurge => client.list_trash(caller, filter, report).await,
         Action::Purge => client.purge_trash(caller, filter, report).await,
-        Action::Restore => {
-            client
-                .restore_trash(caller, filter, to.map(|to| to.as_os_str().as_bytes()), report)
-                .await
-        }
+        Action::Restore => client.restore_trash(caller, filter, to, report).await,
+        Action::DryRestore => client.preview_trash_restore(caller, filter, to, report).await,
     };
     match result {
         Ok(()) => Ok(TrashOut { entries: newest.into_values().map(entry).collect(), ..out }),
@@ -219,7 +246,7 @@ fn summary(out: &TrashOut, action: Action) -> String {
 
 fn page(out: &TrashOut, action: Action) -> String {
     let mut text = String::new();
-    if matches!(action, Action::List | Action::DryPurge) && !out.entries.is_empty() {
+    if (action == Action::List || out.dry_run) && !out.entries.is_empty() {
         let mut rows = table::table(&["REMOVED", "UID", "EXPIRES", "INODE", "SIZE", "PATH"]);
         for of in &out.entries {
             let path = of.path.clone() + if of.kind == "directory" { "/" } else { "" };

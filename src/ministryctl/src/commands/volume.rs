@@ -17,7 +17,7 @@ use ministry_wire::volumes::{VolumeRequest, VolumeStatus};
 use tokio::time::{Instant, sleep};
 
 use super::target::{self, Directory};
-use super::{paths, place, print};
+use super::{paths, place, print, retention};
 use crate::access::{Access, Repeat};
 use crate::cli::Global;
 use crate::cli::volume::VolumeCommand;
@@ -219,21 +219,43 @@ fn report(volume: &Volume, path: String, state: &'static str) -> VolumeOut {
         limit_bytes: quota.and_then(|quota| quota.bytes),
         limit_files: quota.and_then(|quota| quota.files),
         keep_seconds: volume.settings.trash().map(|trash| trash.keep.as_secs()),
+        trash_max_bytes: None,
+        trash_bytes: None,
     }
 }
 
 async fn list(access: &mut Access, inner: Option<VolumeId>) -> Result<VolumesOut, Failure> {
     let table = volumes(access).await?;
-    let paths = current_paths(access, &table).await;
     let wanted = table.iter().filter(|of| inner.is_none_or(|inner| table.contains(of.id, inner)));
-    let mut volumes =
-        Vec::from_iter(wanted.map(|of| report(of, paths[&of.id].clone(), state(&table, of.id))));
+    let (mut bounds, mut sizes) = (BTreeMap::new(), None);
+    if table.iter().any(|of| table.has_own_trash(of.id)) {
+        (bounds, sizes) =
+            (retention::read(access).await?.trash_bounds, retention::trash_sizes(access).await?);
+    }
+    let paths = current_paths(access, &table).await;
+    let mut volumes = Vec::from_iter(wanted.map(|of| {
+        VolumeOut {
+            trash_max_bytes: bounds.get(&of.id).map(|bound| bound.max_bytes),
+            trash_bytes: (sizes.as_ref().filter(|_| table.has_own_trash(of.id)))
+                .map(|sizes| sizes.get(&of.id).copied().unwrap_or(0)),
+            ..report(of, paths[&of.id].clone(), state(&table, of.id))
+        }
+    }));
     volumes.sort_by(|one, other| one.path.cmp(&other.path));
     Ok(VolumesOut { volumes })
 }
 
 fn page(out: &VolumesOut) -> String {
-    let mut rows = table::table(&["PATH", "VOLUME", "PARENT", "STATE", "QUOTA", "TRASH", "FEED"]);
+    let mut rows = table::table(&[
+        "PATH",
+        "VOLUME",
+        "PARENT",
+        "STATE",
+        "QUOTA",
+        "TRASH",
+        "FEED",
+        "IN THE TRASH",
+    ]);
     for of in &out.volumes {
         let files = of.limit_files.map(|files| counted(files, "file", "files"));
         let limits = Vec::from_iter(of.limit_bytes.map(bytes).into_iter().chain(files));
@@ -246,6 +268,10 @@ fn page(out: &VolumesOut) -> String {
             table::list(&limits),
             table::or_dash(trash),
             table::or_dash(of.settings.contains(&"feed").then_some("on")),
+            table::or_dash(of.trash_bytes.map(|size| match of.trash_max_bytes {
+                Some(bound) => format!("{} of {}", bytes(size), bytes(bound)),
+                None => bytes(size),
+            })),
         ]);
     }
     table::text(&rows)

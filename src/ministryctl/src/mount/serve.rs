@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use futures::future::OptionFuture;
 use ministry_client::{BootClock, Client, ClientConfig, SnapshotView};
 use ministry_fuse::{Mount, MountError, MountOptions, Standby, Unmount, mount_users};
 use ministry_telemetry::http::{Health, PageServer};
@@ -33,6 +34,7 @@ use crate::mount::plan::Plan;
 use crate::mount::profile_socket::ProfileSocket;
 use crate::mount::{addresses, background, cache_size, place, usage};
 use crate::renewal;
+use crate::snapshot_hold::SnapshotHold;
 
 /// Pause between two attempts to connect.
 const CONNECT_PAUSE: Duration = Duration::from_millis(200);
@@ -112,10 +114,14 @@ async fn serve(
         };
         tasks.spawn(renewal::keep_fresh(security, credentials.folder.clone(), client.clone()));
         tasks.spawn(addresses::keep(client.clone(), credentials.folder, credentials.addresses));
+        let hold = mount.snapshot().map(|snapshot| SnapshotHold::begin(client.view_of(snapshot)));
+        let hold = OptionFuture::from(hold).await;
         if reporting {
             background::leave_session();
         }
-        wait(&client, &mount, holder, signals).await
+        let ended = wait(&client, &mount, holder, signals).await;
+        OptionFuture::from(hold.map(SnapshotHold::release)).await;
+        ended
     };
     let result = served.await;
     // `umount` waits for this process, so that no server waits for this client afterwards.

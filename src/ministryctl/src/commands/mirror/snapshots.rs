@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use ministry_client::{Caller, Client, InodeId, Snapshot};
-use ministry_mirror::{ClusterTree, Mirror, SnapshotTree, Source, Summary, Tally, Tree};
+use ministry_mirror::{ClusterTree, Error, Mirror, SnapshotTree, Source, Summary, Tally, Tree};
+use ministry_report::text::time;
 use ministry_types::text::{PathText, printable};
 use ministry_wire::snapshots::SnapshotRequest;
 use tokio::time::{Instant, sleep};
@@ -19,17 +20,36 @@ use crate::cli::mirror::MirrorArgs;
 use crate::commands::argument::explain;
 use crate::commands::target::Directory;
 use crate::commands::trees::{Trees, attend, in_cluster, interrupted, require_all, summarize};
-use crate::commands::{print, snapshot};
+use crate::commands::{print, retention, snapshot};
 use crate::failure::{Failure, Kind};
+use crate::snapshot_hold::{SCHEDULED_PREFIX, SnapshotHold};
 
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Number of changed paths above which the whole tree is passed.
 const PATHS_MAX: usize = 1 << 16;
 const KEPT: u8 = 64;
+/// A snapshot counts as stale after a day, and the time that a nightly one may be late.
+const STALE_AFTER: Duration = Duration::from_hours(25);
 
 /// A snapshot, and the path of the source below its top.
 type Moment = (Snapshot, PathBuf);
+
+/// Fails if a snapshot is older than `--max-age`. Without that option, returns whether it has warned.
+fn check_age(args: &MirrorArgs, snapshot: &Snapshot) -> Result<bool, Failure> {
+    if retention::now().since(snapshot.time) <= args.max_age.unwrap_or(STALE_AFTER) {
+        return Ok(false);
+    }
+    let (name, time) = (printable(&snapshot.name), time(snapshot.time));
+    let text = format!("the newest snapshot around the source is {name} from {time}");
+    if args.max_age.is_some() {
+        return Err(
+            anyhow!("{text}, and older than --max-age: see 'ministryctl snapshot list'").into()
+        );
+    }
+    eprintln!("warning: {text}, so later changes are not copied");
+    Ok(true)
+}
 
 /// The snapshots of a source.
 struct Moments {
@@ -150,11 +170,11 @@ impl Archive {
             eprintln!("the target has the snapshot {}", printable(&name));
         }
         let table = snapshot::ask(access, &SnapshotRequest::List).await?.table;
-        let copies = table
-            .of(volume)
-            .rev()
-            .filter(|row| row.name.starts_with("auto-") && !row.is_scheduled && !row.is_pinned);
-        for old in copies.skip(self.keep) {
+        let copies = table.of(volume).rev().filter(|row| {
+            row.name.starts_with(SCHEDULED_PREFIX) && !row.is_scheduled && !row.is_pinned
+        });
+        let holds = retention::read(access).await?;
+        for old in copies.skip(self.keep).filter(|old| !holds.is_held(old.id, retention::now())) {
             snapshot::ask(access, &SnapshotRequest::Delete(old.id)).await?;
         }
         Ok(())
@@ -173,6 +193,14 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// `None`: a signal has ended it.
     async fn copy(&mut self, moment: Moment) -> Result<Option<Summary>, Failure> {
+        let hold = SnapshotHold::begin(self.moments.client.view_of(moment.0.clone())).await;
+        let copied = Box::pin(self.copy_held(moment)).await;
+        // The next attempt takes the newest snapshot in any case.
+        hold.release().await;
+        copied
+    }
+
+    async fn copy_held(&mut self, moment: Moment) -> Result<Option<Summary>, Failure> {
         let mut mirror = Mirror::new(self.moments.source(&moment).await?, Arc::clone(&self.target));
         mirror.options = options(self.args);
         eprintln!("copying the snapshot {}", printable(&moment.0.name));
@@ -201,19 +229,30 @@ impl Follower<'_> {
 
     /// Ends only with an error that no later attempt mends.
     async fn follow(&mut self, global: &Global) -> Result<(), Failure> {
+        let (mut stale, mut outdated) = (None, None);
         loop {
             let newest = self.moments.newest().await;
             let id = newest.as_ref().ok().map(|(row, _)| row.id);
+            if let Some((row, _)) = newest.as_ref().ok().filter(|_| stale != id)
+                && check_age(self.args, row)?
+            {
+                stale = id;
+            }
             let copied = match newest {
                 // The target does not go back when its snapshot is deleted.
                 _ if self.base.as_ref().is_some_and(|((base, _), _)| id <= Some(base.id)) => {
                     Ok(None)
                 }
+                Ok(_) if outdated == id => Ok(None),
                 Ok(moment) => self.copy(moment).await,
                 Err(failure) => Err(failure),
             };
             match copied {
                 Ok(summary) => summary.iter().for_each(|summary| report_round(global, summary)),
+                Err(failure) if matches!(failure.error.downcast_ref(), Some(Error::Older(_))) => {
+                    eprintln!("the target has a later state: waiting for a new snapshot");
+                    outdated = id;
+                }
                 Err(failure)
                     if matches!(failure.kind, Kind::Unreachable | Kind::Unknown)
                         || self.moments.newest().await.ok().map(|(row, _)| row.id) != id =>
@@ -222,7 +261,12 @@ impl Follower<'_> {
                 }
                 Err(failure) => return Err(failure),
             }
-            sleep(if self.base.is_some() { LOOK_PAUSE } else { RETRY_PAUSE }).await;
+            sleep(if self.base.is_some() || (id.is_some() && outdated == id) {
+                LOOK_PAUSE
+            } else {
+                RETRY_PAUSE
+            })
+            .await;
         }
     }
 }
@@ -236,6 +280,9 @@ pub async fn mirror(
         trees.cluster_source(&args.source, args.source_identity.as_deref()).await?;
     let moments = Moments { live, client, caller };
     let first = moments.newest().await?;
+    if !args.follow {
+        check_age(args, &first.0)?;
+    }
     let source = moments.source(&first).await?;
     if args.dry_run {
         return dry_run(global, args, &source, trees).await;

@@ -2,7 +2,7 @@
 
 use ministry_report::schema::{ScheduleOut, SnapshotOut, SnapshotsOut};
 use ministry_report::text;
-use ministry_types::snapshots::{Schedule, Snapshot, Snapshots};
+use ministry_types::snapshots::{Schedule, Snapshot, SnapshotId, Snapshots};
 use ministry_types::text::printable;
 use ministry_types::volumes::VolumeId;
 
@@ -25,12 +25,13 @@ pub fn report(row: &Snapshot, path: String) -> SnapshotOut {
     }
 }
 
-/// Prints all, or those of the volumes around `inner`.
+/// Prints all, or those of the volumes around `inner`. `expiring`: what a new schedule will delete.
 pub async fn show(
     global: &Global,
     access: &mut Access,
     all: &Snapshots,
     inner: Option<VolumeId>,
+    expiring: &[SnapshotId],
 ) -> Result<(), Failure> {
     let volumes = volume::volumes(access).await?;
     let mut paths = volume::current_paths(access, &volumes).await;
@@ -53,6 +54,10 @@ pub async fn show(
     print(
         global,
         &SnapshotsOut {
+            expiring: snapshots
+                .clone()
+                .filter(|of| expiring.contains(&SnapshotId(of.id)))
+                .collect(),
             snapshots: snapshots.collect(),
             schedules: schedules.collect(),
             last_failure,
@@ -85,6 +90,12 @@ fn page(out: &SnapshotsOut) -> String {
         let (path, count) = (printable(path), every_seconds / length);
         page += &format!(
             "schedule of {path}: --every {count}{unit} --keep {keep} --daily {daily} --weekly {weekly}\n"
+        );
+    }
+    if !out.expiring.is_empty() {
+        let names = Vec::from_iter(out.expiring.iter().map(|of| printable(&of.name))).join(", ");
+        page += &format!(
+            "warning: with its next snapshot, the new schedule deletes {names}; pin them, or change the schedule again\n"
         );
     }
     page.extend(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_client::{FileKind, FsError, NewObject, RenameMode, Snapshot};
 use ministry_mirror::manifest::Difference;
-use ministry_mirror::{ClusterTree, Restore, SnapshotTree, Tally};
+use ministry_mirror::{ClusterTree, Restore, SnapshotTree, Tally, Tree};
 use ministry_report::schema::{self, MirrorOut, RestoredOut};
 use ministry_report::text::bytes;
 use ministry_types::limits::SNAPSHOTS_PER_FILE_MAX;
@@ -25,6 +25,7 @@ use crate::commands::target::Directory;
 use crate::commands::trees::{self, attend, interrupted, require_all, show, summarize};
 use crate::commands::{print, print_text, volume};
 use crate::failure::Failure;
+use crate::snapshot_hold::SnapshotHold;
 
 /// Number of paths that are checked for their users.
 const CHECKED_MAX: usize = 100_000;
@@ -41,12 +42,16 @@ struct Copier<'a> {
     target: ClusterTree,
     /// Only an operator sees them.
     volumes: Option<RestoredVolumes>,
+    hold: SnapshotHold,
 }
+
+type Preview<'a> = &'a (dyn Fn(Difference<'_>) + Sync);
 
 impl<'a> Copier<'a> {
     async fn new(reader: &'a Reader<'a>, name: &str) -> Result<Copier<'a>, Failure> {
         let (Reader { client, caller, path, .. }, named @ (snapshot, below)) =
             (reader, reader.named(name)?);
+        let hold = SnapshotHold::begin(client.view_of(snapshot.clone())).await;
         let found = reader
             .then(named)
             .await?
@@ -65,29 +70,40 @@ impl<'a> Copier<'a> {
                 volume::volumes(&mut super::open(reader.global).await?).await?,
             ));
         }
-        Ok(Copier { reader, snapshot, below, kind: found.kind, source, target, volumes })
+        Ok(Copier { reader, snapshot, below, kind: found.kind, source, target, volumes, hold })
     }
 
-    async fn run(
+    async fn run(&self, to: &Path, kept_at: Option<&Path>) -> Result<RestoredOut, Failure> {
+        self.pass((&self.source, self.below), to, kept_at, None).await.map(|(out, _)| out)
+    }
+
+    /// Also returns whether more of the earlier state is gone than times.
+    async fn pass(
         &self,
+        (source, from): (&dyn Tree, &Path),
         to: &Path,
-        preview: Option<&(dyn Fn(Difference<'_>) + Sync)>,
-    ) -> Result<RestoredOut, Failure> {
-        let tally = Tally::default();
-        let mut restore = Restore::new(&self.source, &self.target, &tally);
-        (restore.is_root, restore.preview) =
-            (self.reader.caller.uid == 0 && !self.reader.client.maps_ids(), preview);
+        kept_at: Option<&Path>,
+        preview: Option<Preview<'_>>,
+    ) -> Result<(RestoredOut, bool), Failure> {
+        let (tally, Reader { client, caller, .. }) = (Tally::default(), self.reader);
+        let mut restore = Restore::new(source, &self.target, &tally);
+        restore.user = Some(caller).filter(|_| caller.uid != 0 || client.maps_ids());
+        (restore.kept_at, restore.preview) =
+            (kept_at.map(|at| at.strip_prefix("/")).transpose()?, preview);
         let meet = |path: &Path, inode| self.volumes.iter().for_each(|all| all.meet(path, inode));
         restore.on_directory = &meet;
-        let work = restore.run(self.below, to.strip_prefix("/")?);
-        match attend(&tally, Box::pin(async { Ok(work.await) })).await?.ok_or_else(interrupted)? {
+        let work = restore.run(from, to.strip_prefix("/")?);
+        let has_discarded = match attend(&tally, Box::pin(async { Ok(work.await) }))
+            .await?
+            .ok_or_else(interrupted)?
+        {
             Err(error) if error.is_full() => {
-                return Err(anyhow!("{error}; a copy is made beside the file that it replaces: remove that file or make other room, and repeat the command").into());
+                return Err(anyhow!("{error}; a copy is made beside what it replaces: remove that or make other room, and repeat the command").into());
             }
             result => result.map_err(trees::explain)?,
-        }
+        };
         let MirrorOut { updated, removed, sent_bytes, failed, .. } = summarize(&tally.take());
-        Ok(RestoredOut {
+        let out = RestoredOut {
             path: to.text(),
             updated,
             removed,
@@ -96,7 +112,42 @@ impl<'a> Copier<'a> {
             undo_snapshot: None,
             kept_as: None,
             dry_run: preview.is_some(),
-        })
+        };
+        Ok((out, has_discarded))
+    }
+
+    /// Returns an unused name for the earlier state of a path.
+    async fn kept_name(&self, path: &Path) -> Result<PathBuf, Failure> {
+        loop {
+            let kept = with_suffix(path, &format!(".before-restore-{}", super::time_name()));
+            if self.reader.live(&kept).await?.is_none() {
+                return Ok(kept);
+            }
+            sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// Restores in place, for one who cannot take a snapshot. What it replaces moves to another name. `needs_copy`: the rest
+    /// of the earlier state is copied there first, so that a rename undoes the restore.
+    async fn run_keeping(&self, path: &Path, needs_copy: bool) -> Result<RestoredOut, Failure> {
+        let kept = self.kept_name(path).await?;
+        if needs_copy {
+            let (partial, live) =
+                (self.partial(path), (&self.target as _, path.strip_prefix("/")?));
+            if self.pass(live, &partial, None, None).await?.0.failed > 0 {
+                eprintln!(
+                    "note: {} gets these paths only if they are replaced",
+                    printable(&kept.text())
+                );
+            }
+            self.rename(&partial, &kept).await.map_err(self.reader.failed())?;
+        }
+        let out = self.run(path, Some(&kept)).await;
+        let kept_as = self.reader.live(&kept).await?.map(|_| kept.text());
+        if let (Err(_), Some(kept)) = (&out, &kept_as) {
+            eprintln!("note: the earlier state is in {}", printable(kept));
+        }
+        Ok(RestoredOut { kept_as, ..out? })
     }
 
     /// Returns the name under which a copy for this path is made. The next attempt goes on there.
@@ -104,21 +155,12 @@ impl<'a> Copier<'a> {
         with_suffix(to, &format!(".partial-of-snapshot-{}", self.snapshot.id))
     }
 
-    /// Makes a whole copy beside a path, and then gives it that name. Keeps what is there.
+    /// Makes a whole copy beside an unused path, and then gives it that name.
     async fn copy_beside(&self, to: &Path) -> Result<RestoredOut, Failure> {
-        let mut out = RestoredOut { path: to.text(), ..self.run(&self.partial(to), None).await? };
+        let out = RestoredOut { path: to.text(), ..self.run(&self.partial(to), None).await? };
         require_all(out.failed, &format!(", so the copy stays at {}", self.partial(to).text()))?;
-        while self.reader.live(to).await?.is_some() {
-            let kept = with_suffix(to, &format!(".before-restore-{}", super::time_name()));
-            match self.rename(to, &kept).await {
-                Err(FsError::Exists) => sleep(LOOK_PAUSE).await,
-                renamed => {
-                    out.kept_as =
-                        renamed.map(|()| Some(kept.text())).map_err(self.reader.failed())?
-                }
-            }
-        }
-        self.rename(&self.partial(to), to).await.map_err(self.reader.failed()).map(|()| out)
+        let failed = |error| explain(to.as_os_str().as_bytes(), error);
+        self.rename(&self.partial(to), to).await.map_err(failed).map(|()| out)
     }
 
     /// Renames within a directory, durably.
@@ -156,7 +198,10 @@ pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Fail
             replaced.push(path);
         }
     };
-    let mut out = RestoredOut { dry_run: args.dry_run, ..copier.run(path, Some(&report)).await? };
+    let (plan, discards) =
+        copier.pass((&copier.source, copier.below), path, None, Some(&report)).await?;
+    let (mut out, replaced) =
+        (RestoredOut { dry_run: args.dry_run, ..plan }, replaced.into_inner());
     let is_directory = copier.kind == FileKind::Directory;
     if let Some(volumes) = copier.volumes.as_ref().filter(|_| is_directory) {
         volumes
@@ -168,7 +213,7 @@ pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Fail
             if !is_directory {
                 guards::refuse_journals(reader, copier.snapshot, copier.below).await?;
             }
-            guards::refuse_used(reader, &replaced.into_inner()).await?;
+            guards::refuse_used(reader, &replaced).await?;
         }
         // One file can also be restored when no further snapshot is allowed.
         out = match reader.is_operator()
@@ -178,13 +223,17 @@ pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Fail
                 undo_snapshot: take_undo_snapshot(reader).await?,
                 ..copier.run(path, None).await?
             },
-            false => copier.copy_beside(path).await?,
+            false => {
+                let is_tree =
+                    reader.live(path).await?.is_some_and(|of| of.kind == FileKind::Directory);
+                copier.run_keeping(path, discards && (is_tree || replaced.is_empty())).await?
+            }
         };
     }
     if let Some(volumes) = copier.volumes.filter(|_| !args.dry_run && out.failed == 0) {
         volumes.recreate_removed(global, &reader.client).await?;
     }
-    finish(reader, &out)
+    finish(reader, &out, copier.hold).await
 }
 
 /// Takes a snapshot of the innermost volume around the path that has any. `None`: there is nothing to lose.
@@ -232,10 +281,14 @@ pub async fn clone(reader: &Reader<'_>, snapshot: &str, target: &Path) -> Result
         )
         .await?;
     }
-    finish(reader, &copier.copy_beside(&to).await?)
+    finish(reader, &copier.copy_beside(&to).await?, copier.hold).await
 }
 
-fn finish(reader: &Reader<'_>, out: &RestoredOut) -> Result<(), Failure> {
+/// After a failure, the snapshot stays held for the next attempt.
+async fn finish(reader: &Reader<'_>, out: &RestoredOut, hold: SnapshotHold) -> Result<(), Failure> {
+    if out.failed == 0 {
+        hold.release().await;
+    }
     let (RestoredOut { updated, removed, .. }, path) = (out, printable(&out.path));
     let kept = out
         .kept_as

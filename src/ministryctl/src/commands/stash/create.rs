@@ -10,7 +10,7 @@ use ministry_fuse::mount_table;
 use ministry_mirror::stash::{Excludes, Folder, Pairing};
 use ministry_mirror::trees::New;
 use ministry_mirror::{ClusterTree, Error, Tree};
-use ministry_types::text::{PathText, quoted};
+use ministry_types::text::{PathText, printable, quoted};
 
 use crate::cli::Global;
 use crate::cli::stash::CreateArgs;
@@ -94,17 +94,25 @@ async fn require_trash(args: &CreateArgs, tree: &ClusterTree) -> Result<(), Fail
         return Ok(());
     }
     let (name, path) = (&tree.identity().name, tree.real_path());
+    let (client, _) = tree.client();
+    let path = match client.root() == ministry_client::InodeId::ROOT {
+        true => quoted(&format!(":{}", path.text())),
+        false => "DIRECTORY".to_owned(),
+    };
+    let advice =
+        format!("ask an operator for \"ministryctl trash set {path} --keep 7d --max-bytes 10G\"");
     match has_trash(tree).await {
-        Ok(true) => Ok(()),
-        Ok(false) => {
-            let is_limited = tree.client().0.root() != ministry_client::InodeId::ROOT;
-            let path = if is_limited {
-                "DIRECTORY".to_owned()
-            } else {
-                quoted(&format!(":{}", path.text()))
-            };
-            Err(anyhow!("{name} has no trash for the versions that a push replaces: ask an operator for \"ministryctl trash set {path} --keep 7d\", or give --pull-only or --no-trash").into())
+        Ok(true) => {
+            if client.trash_bound(tree.inode()).await == Ok(None) {
+                let text = format!("the trash of {name} has no bound, so the versions that pushes replace can fill the disks");
+                eprintln!("warning: {}", printable(&format!("{text}: {advice}")));
+            }
+            Ok(())
         }
+        Ok(false) => Err(anyhow!(
+            "{name} has no trash for the versions that a push replaces: {advice}, or give --pull-only or --no-trash"
+        )
+        .into()),
         Err(FsError::PermissionDenied) => Err(anyhow!(
             "you may not write to {name}: give --pull-only, or --no-trash to write only below it"
         )

@@ -80,7 +80,7 @@ fn with_remark(of: &RemarkOut) -> String {
 
 fn held(count: u64) -> String {
     format!(
-        "{}: check both sides, then sync with --max-delete {count}",
+        "{}, and so do all copies: check both sides, then sync with --max-delete {count}",
         counted(count, "removal waits", "removals wait")
     )
 }

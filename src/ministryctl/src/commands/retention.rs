@@ -1,0 +1,99 @@
+//! Reads and changes the bounds of trashes, the holds on snapshots and the records of backups, for several commands.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::anyhow;
+use ministry_report::findings::{Finding, of_retention};
+use ministry_types::Timestamp;
+use ministry_types::format::FeatureLevel;
+use ministry_types::retention::{Retention, RetentionChange};
+use ministry_types::volumes::{Volume, VolumeId};
+use ministry_wire::admin::Status;
+use tokio::time::timeout;
+
+use super::volume;
+use crate::access::{Access, Repeat};
+use crate::cli::Global;
+use crate::failure::Failure;
+
+/// Time after which `doctor` goes on without these findings.
+const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
+
+pub fn now() -> Timestamp {
+    Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as i64)
+}
+
+/// Nodes of an earlier release lack the calls.
+async fn is_supported(access: &mut Access) -> Result<bool, Failure> {
+    let status = access.status().await?;
+    let president = status.president.and_then(|node| status.map.address(node));
+    let request = |client: ministry_wire::admin::AdminClient, context| async move {
+        client.levels(context).await
+    };
+    // Another node can be behind a finalization that has just returned.
+    if let Some(address) = president
+        && let Ok(levels) = access.ask(&address.into(), request).await
+    {
+        return Ok(levels.cluster >= FeatureLevel::RETENTION);
+    }
+    Ok(access.read(request).await?.cluster >= FeatureLevel::RETENTION)
+}
+
+/// Fails below the feature level that `what` needs.
+pub async fn require(access: &mut Access, what: &str) -> Result<(), Failure> {
+    let refusal =
+        || anyhow!("{what} needs feature level 4: see 'ministryctl upgrade status'").into();
+    is_supported(access).await?.then_some(()).ok_or_else(refusal)
+}
+
+async fn ask(access: &mut Access, change: Option<RetentionChange>) -> Result<Retention, Failure> {
+    let asked = access.change(Repeat::Harmless, |client, context| async move {
+        client.retention(context, change).await
+    });
+    Box::pin(asked).await
+}
+
+/// Below feature level 4, it is empty.
+pub async fn read(access: &mut Access) -> Result<Retention, Failure> {
+    if is_supported(access).await? { ask(access, None).await } else { Ok(Retention::default()) }
+}
+
+/// The caller has checked the level.
+pub async fn change(access: &mut Access, change: RetentionChange) -> Result<Retention, Failure> {
+    ask(access, Some(change)).await
+}
+
+/// Returns the bytes in each trash that is not empty. `None`: the cluster does not count them.
+pub async fn trash_sizes(access: &mut Access) -> Result<Option<BTreeMap<VolumeId, u64>>, Failure> {
+    if !is_supported(access).await? {
+        return Ok(None);
+    }
+    let asked = access.change(Repeat::Harmless, |client, context| async move {
+        client.trash_sizes(context).await
+    });
+    Box::pin(asked).await.map(Some)
+}
+
+/// Returns what `doctor` says about trashes and backups.
+pub async fn findings(global: &Global, status: &Status) -> Vec<Finding> {
+    let look = async {
+        let access = &mut Access::open(global)?;
+        let (mut volumes, retention) = (volume::volumes(access).await?, read(access).await?);
+        if retention.backups.is_empty() && volumes.iter().all(|of| of.settings.trash().is_none()) {
+            return Ok(Vec::new());
+        }
+        let Some(sizes) = trash_sizes(access).await? else { return Ok(Vec::new()) };
+        for (id, path) in volume::current_paths(access, &volumes).await {
+            if let Some(row) = volumes.get(id).cloned() {
+                volumes.insert(Volume { path, ..row });
+            }
+        }
+        Ok::<_, Failure>(of_retention(status, (&volumes, &retention), &sizes, now()))
+    };
+    if status.president.is_none() {
+        return Vec::new();
+    }
+    // Other findings say why the cluster does not answer.
+    timeout(DOCTOR_PATIENCE, Box::pin(look)).await.ok().and_then(Result::ok).unwrap_or_default()
+}

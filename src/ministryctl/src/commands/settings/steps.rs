@@ -1,0 +1,85 @@
+//! Makes one change of a plan, as the command for that setting would.
+
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use ministry_client::{Caller, Client, NewObject};
+use ministry_types::balance::BalanceOrder;
+use ministry_types::pools::{PoolId, Replication};
+use ministry_types::retention::RetentionChange;
+use ministry_types::snapshots::Schedule;
+use ministry_types::volumes::{VolumeId, VolumeSetting};
+use ministry_wire::snapshots::SnapshotRequest;
+
+use crate::access::Access;
+use crate::cli::Global;
+use crate::commands::target::{self, Directory};
+use crate::commands::{balance, ministry, place, pool, retention, snapshot, volume};
+use crate::failure::Failure;
+
+pub enum Step {
+    /// It is private, because the files that are restored into it may be.
+    Directory(PathBuf),
+    Pool(PathBuf, Replication),
+    Replication(PoolId, Replication),
+    Volume(PathBuf),
+    Setting(PathBuf, VolumeSetting),
+    TrashBound(PathBuf, u64),
+    Schedule(PathBuf, Schedule),
+    Balance(BalanceOrder),
+}
+
+async fn find(access: &Access, path: &Path) -> Result<Directory, Failure> {
+    target::directory(access, path, true).await
+}
+
+async fn create_directory(access: &Access, path: &Path) -> Result<(), Failure> {
+    let create = async |client: &Client| {
+        let (root, above) = (Caller::root(), path.parent().unwrap_or(path));
+        let above = client.resolve(&root, above.as_os_str().as_bytes()).await?.inode;
+        let name = path.file_name().unwrap_or_default().as_bytes();
+        client.create(&root, above, name, NewObject::directory(0o700)).await?;
+        client.sync_all().await
+    };
+    place::with_client(access, path.as_os_str().as_bytes(), create).await.map(drop)
+}
+
+impl Step {
+    pub async fn take(&self, global: &Global, access: &mut Access) -> Result<(), Failure> {
+        match self {
+            Step::Directory(path) => create_directory(access, path).await,
+            Step::Pool(path, replication) => {
+                let (top, before) = (find(access, path).await?, access.status().await?.applied);
+                let ministry =
+                    ministry::create_with_pool(global, access, &top, *replication).await?;
+                access.wait_long(global);
+                ministry::wait_until_serving(access, ministry, before).await
+            }
+            Step::Replication(id, replication) => {
+                pool::set_replication(access, *id, *replication).await
+            }
+            Step::Volume(path) => {
+                let top = find(access, path).await?;
+                volume::ensure_volume(global, access, &top).await.map(drop)
+            }
+            Step::Setting(path, setting) => {
+                let id = VolumeId(find(access, path).await?.inode);
+                volume::set_volume(global, access, id, *setting).await
+            }
+            Step::TrashBound(path, bytes) => {
+                let id = VolumeId(find(access, path).await?.inode);
+                retention::change(access, RetentionChange::BoundTrash(id, Some(*bytes)))
+                    .await
+                    .map(drop)
+            }
+            Step::Schedule(path, schedule) => {
+                let top = find(access, path).await?;
+                let id = snapshot::prepare(global, access, &top).await?;
+                snapshot::ask(access, &SnapshotRequest::Schedule(id, Some(*schedule)))
+                    .await
+                    .map(drop)
+            }
+            Step::Balance(order) => balance::give(access, order).await.map(drop),
+        }
+    }
+}

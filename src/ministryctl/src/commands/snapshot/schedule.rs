@@ -1,0 +1,93 @@
+//! `snapshot schedule`.
+
+use std::collections::BTreeSet;
+
+use anyhow::anyhow;
+use ministry_client::{Caller, Client};
+use ministry_types::snapshots::{Schedule, SnapshotId, Snapshots};
+use ministry_types::text::PathText;
+use ministry_types::volumes::VolumeId;
+use ministry_wire::snapshots::SnapshotRequest;
+
+use super::{ask, listing, prepare, volumes};
+use crate::access::Access;
+use crate::cli::Global;
+use crate::cli::snapshot::ScheduleArgs;
+use crate::cli::volume::VolumeArgs;
+use crate::commands::argument::{Argument, Last};
+use crate::commands::{place, retention, target, volume};
+use crate::failure::{Failure, Kind};
+
+/// Returns the snapshots that another schedule would delete with its next one, and that the present one keeps then.
+pub fn expiring(table: &Snapshots, volume: VolumeId, schedule: Schedule) -> Vec<SnapshotId> {
+    let (mut table, now) = (table.clone(), retention::now());
+    let Some(mut next) = table.of(volume).next_back().cloned() else { return Vec::new() };
+    (next.id, next.time, next.is_scheduled) = (SnapshotId(u64::MAX), now, true);
+    table.rows.insert(next.id, next);
+    let anyway = table.expired(volume);
+    table.schedules.insert(volume, (schedule, now));
+    table.expired(volume).into_iter().filter(|id| !anyway.contains(id)).collect()
+}
+
+/// Returns the schedule that the arguments ask for. With `--update`, `present` has the values that they leave out.
+fn wanted(args: &ScheduleArgs, present: Option<Schedule>) -> Result<Schedule, Failure> {
+    let old = present.filter(|_| args.update);
+    let given = args.every.or(old.map(|old| old.every)).zip(args.keep.or(old.map(|old| old.keep)));
+    let text = "there is no schedule to update: give --every and --keep";
+    let (every, keep) = given.ok_or_else(|| Failure::text(Kind::Usage, text))?;
+    let daily = args.daily.or(old.map(|old| old.daily)).unwrap_or(0);
+    let weekly = args.weekly.or(old.map(|old| old.weekly)).unwrap_or(0);
+    let schedule = Schedule { every, keep, daily, weekly };
+    schedule.check().map_err(|why| anyhow!(why).into()).map(|()| schedule)
+}
+
+pub(super) async fn set(
+    global: &Global,
+    access: &mut Access,
+    args: &ScheduleArgs,
+) -> Result<(), Failure> {
+    if !args.off && !args.update {
+        wanted(args, None)?;
+    }
+    let stranded = stranded_schedules(global, access, &args.volume).await?;
+    let (mut shown, mut table) =
+        (stranded.first().copied(), ask(access, &SnapshotRequest::List).await?.table);
+    let mut doomed = Vec::new();
+    if !args.off || stranded.is_empty() {
+        let top = target::directory(access, &args.volume.path, args.volume.fs_path).await?;
+        let volume = *shown.insert(VolumeId(top.inode));
+        let present =
+            [volume].iter().chain(&stranded).find_map(|id| table.schedules.get(id)).map(|of| of.0);
+        let schedule = (!args.off).then(|| wanted(args, present)).transpose()?;
+        if let Some(schedule) = schedule {
+            prepare(global, access, &top).await?;
+            doomed = expiring(&table, volume, schedule);
+        } else if present.is_none() {
+            return Err(anyhow!(
+                "{} has no schedule: 'ministryctl snapshot list' shows all",
+                top.label()
+            )
+            .into());
+        }
+        table = ask(access, &SnapshotRequest::Schedule(volume, schedule)).await?.table;
+    }
+    for volume in stranded {
+        table = ask(access, &SnapshotRequest::Schedule(volume, None)).await?.table;
+    }
+    listing::show(global, access, &table, shown, &doomed).await
+}
+
+/// Returns the removed volumes with a schedule that were created at a path.
+async fn stranded_schedules(
+    global: &Global,
+    access: &mut Access,
+    args: &VolumeArgs,
+) -> Result<BTreeSet<VolumeId>, Failure> {
+    let argument = Argument::new(&args.path, args.fs_path, Last::Target, global.timeout()).await?;
+    let resolve = async |client: &Client| Ok(argument.resolve(client, &Caller::root()).await);
+    let path = place::with_client(access, b"/", resolve).await?.0?.text();
+    let (table, all) =
+        (ask(access, &SnapshotRequest::List).await?.table, volume::volumes(access).await?);
+    let scheduled = all.iter().filter(|of| of.path == path && table.schedules.contains_key(&of.id));
+    volumes::removed(access, scheduled.map(|of| of.id).collect()).await
+}
