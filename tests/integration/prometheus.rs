@@ -328,8 +328,10 @@ fn keep_too_many_snapshots(cluster: &Cluster, prometheus: &mut Prometheus) {
     }
     prometheus.fires(&["SnapshotsFillDisks"], || {});
     snapshot("schedule :/ --every 1m --keep 1");
+    cluster.ctl(&["backup", "record", ":/", "--next-within", "1s"]).ok();
     std::thread::sleep(5 * MINUTE);
-    prometheus.fires(&["SnapshotOverdue"], || {});
+    prometheus.fires(&["SnapshotOverdue", "BackupOverdue"], || {});
+    cluster.ctl(&["backup", "forget", ":/"]).ok();
     snapshot("schedule :/ --off");
     (0..128).for_each(|number| drop(snapshot(&format!("delete :/ {number}"))));
     fs::remove_file(path).unwrap();

@@ -79,7 +79,7 @@ const GUARDS: &str = r#"
     rm -r u/many; fails_with '--max-delete 101' sync; [ -e m/t/u/many/1 ]; sync --max-delete 101; [ ! -e m/t/u/many ]
     cp -a u backup; rm -r u backup/a; mv backup u; says 'copied or restored' sync; [ -e u/a ]
     rm u/a; echo damage | dd of=u/.ministry-stash/index bs=1 seek=9 conv=notrunc; says 'damaged' sync; [ -e u/a ]
-    rm m/t/u/*; fails_with '--max-delete 2' sync; touch m/t/u/c; fails_with '--max-delete 2' sync; ministryctl stash forget u; is "$(ls -A u | xargs)" 'a b c'
+    rm m/t/u/*; fails_with '--max-delete 2' sync; touch m/t/u/c; fails_with '--max-delete 2' sync; ministryctl stash forget u; is "$(ls -A u | xargs)" 'a b'; [ -e m/t/u/c ]
 "#;
 
 #[test]

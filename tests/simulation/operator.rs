@@ -13,6 +13,7 @@ use ministry_types::government::Event;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::migration::{Migration, MigrationOptions};
 use ministry_types::pools::{PoolId, Replication};
+use ministry_types::retention::RetentionChange;
 use ministry_types::snapshots::{Snapshot, SnapshotId, Snapshots};
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, ObjectId};
@@ -379,6 +380,16 @@ impl Operator {
     pub async fn delete_snapshot(&self, id: SnapshotId) {
         self.change_snapshots(SnapshotRequest::Delete(id), |table| !table.rows.contains_key(&id))
             .await;
+    }
+
+    /// Repeats a change until it is made.
+    pub async fn change_retention(&self, change: RetentionChange) {
+        let send = |admin: AdminClient, context| async move {
+            admin.retention(context, Some(change)).await
+        };
+        while self.order_at_once(send).await.is_none() {
+            sleep(AGAIN / 10).await;
+        }
     }
 
     /// Repeats a request until it is carried out, and all ministries have the resulting table.

@@ -55,6 +55,7 @@ const LANES: &[Lane] = &[
             ("watch", 2, services::watch),
             ("trash restore", 2, services::restore),
             ("trash purge", 1, services::purge),
+            ("trash bound", 1, services::overflow_trash),
             ("mirror", 1, services::mirror),
             ("stash", 1, offline::stash),
             ("audited edit", 1, offline::edit),

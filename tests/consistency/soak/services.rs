@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 
-use ministry_tests::{Program, tree};
+use ministry_tests::{Program, tree, wait};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 
-use super::scene::{Scene, UPGRADED};
+use super::scene::{PATIENCE, Scene, UPGRADED};
 use super::trees::assert_same;
 
 /// The files of sequences are small and short-lived. These are changed through many faults.
@@ -108,6 +108,30 @@ pub fn restore(scene: &Scene, random: &mut SmallRng) -> bool {
 pub fn purge(scene: &Scene, _: &mut SmallRng) -> bool {
     scene.ctl("trash purge --fs-path /team").ok();
     assert_eq!(scene.json("trash list --fs-path /team/inbox")["names"], 0);
+    true
+}
+
+/// Saves by rename in a new volume, whose trash has room for one version. That must be the newest.
+pub fn overflow_trash(scene: &Scene, random: &mut SmallRng) -> bool {
+    let (seed, mount) = (u64::from(random.random::<u32>()), scene.any_mount(random));
+    let (path, version) =
+        (format!("data/bounded-{seed}"), |number| tree::bytes(seed + number, 200 << 10));
+    let [new, file] = ["new", "file"].map(|name| mount.join(&path).join(name));
+    fs::create_dir(mount.join(&path)).unwrap();
+    scene.ctl(&format!("trash set --fs-path /{path} --keep 1d --max-bytes 300K")).ok();
+    for number in 0..4 {
+        fs::write(&new, version(number)).unwrap();
+        fs::rename(&new, &file).unwrap();
+    }
+    fs::remove_file(&file).unwrap();
+    wait::until_true(PATIENCE, "the trash keeps one version", || {
+        scene.json(&format!("trash list --fs-path /{path}"))["names"] == 1
+    });
+    scene.ctl(&format!("trash restore --fs-path /{path}/file")).ok();
+    assert!(fs::read(&file).unwrap() == version(3), "{path} has kept another version");
+    fs::remove_file(&file).unwrap();
+    scene.ctl(&format!("trash purge --fs-path /{path}")).ok();
+    fs::remove_dir(mount.join(&path)).unwrap();
     true
 }
 

@@ -82,6 +82,7 @@ actions! {
     RestoreName: 25, trash::restore_name;
     RestoreTree: 12, trash::restore_tree;
     Purge: 4, trash::purge;
+    Evict: 3, trash::evict;
     CreateVolume: 3, volumes::create;
     RemoveVolume: 5, volumes::remove;
     SetQuota: 5, volumes::set_quota;

@@ -1,8 +1,10 @@
-//! Lists, restores and purges removed names.
+//! Lists, restores, purges and evicts removed names.
 
 use std::collections::BTreeSet;
 
 use ministry_client::{TrashEntry, TrashEvent, TrashFilter};
+use ministry_types::retention::RetentionChange;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{FsError, InodeId};
 
 use super::{data, names};
@@ -89,6 +91,39 @@ pub fn purge_below(stage: &mut Stage<'_>, top: InodeId) -> Option<Vec<Removed>> 
     let purged = sweep(stage, Actor::OPERATOR, Call::Purge, top)?;
     stage.model.trash.retain(|name| !purged.contains(name));
     Some(purged)
+}
+
+/// Under a bound of no bytes, a trash loses its files that have no other name. All else stays.
+pub fn evict(stage: &mut Stage<'_>) -> Option<()> {
+    let any = stage.choose(stage.model.trash.clone())?;
+    let root = stage.model.trash_of(any.inode)?;
+    data::close(stage, |_| true)?;
+    names::await_removals(stage)?;
+    stage.sync(|_| true)?;
+    let (model, who) = (&stage.model, Actor::OPERATOR);
+    let is_evictable = |inode: &InodeId| {
+        !model[*inode].is_directory()
+            && model.links(*inode) == 0
+            && model.trash_of(*inode) == Some(root)
+    };
+    let doomed = BTreeSet::from_iter(model.trash.iter().map(|of| of.inode).filter(is_evictable));
+    let (top, path) = (model.top, model.path(stage.root(who), model.top));
+    let bound = |stage: &mut Stage<'_>, bytes| {
+        let change = RetentionChange::BoundTrash(VolumeId(root), bytes);
+        trace::note(format_args!("{}: {change:?}", stage.action));
+        stage.operate(|operator| async move { operator.change_retention(change).await })
+    };
+    bound(stage, Some(0))?;
+    stage.eventually(|stage| {
+        let mut listed = call(stage, who, Call::List, &path, top)?.done.into_iter();
+        Some(
+            listed.find(|of| doomed.contains(&of.inode)).map(|of| format!("{of:?} is not evicted")),
+        )
+    })?;
+    bound(stage, None)?;
+    stage.model.trash.retain(|name| !doomed.contains(&name.inode));
+    sweep(stage, who, Call::List, top)?;
+    (!doomed.is_empty()).then_some(())
 }
 
 /// Returns the removed names of the existing directories in a tree, the oldest first.

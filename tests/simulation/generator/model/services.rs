@@ -60,6 +60,11 @@ impl Model {
         })
     }
 
+    /// Returns the volume whose setting of the trash applies to an object.
+    pub fn trash_of(&self, inode: InodeId) -> Option<InodeId> {
+        self.chain(inode).find(|root| self.volumes[root].has_trash.is_some())
+    }
+
     /// Puts a name that is about to go into the trash.
     pub(super) fn keep(&mut self, user: User, place: Place) {
         let (inode, mtime) = (self.names[&place], self[place.0].mtime);

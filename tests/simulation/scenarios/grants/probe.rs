@@ -248,6 +248,9 @@ impl Probe {
                 let list = self.ask(call!(snapshot(ministry, query), |reply| reply)).await;
                 list.and_then(|list| list.map(drop).or(Err(FsError::PermissionDenied)))
             }
+            "TrashBound" => {
+                self.ask(call!(trash_bound(ministry, inode), |reply| reply)).await.map(drop)
+            }
             "Accesses" => {
                 let accesses = vec![CachedAccess {
                     inode,

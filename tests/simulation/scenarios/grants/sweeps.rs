@@ -21,7 +21,7 @@ const DENIED: Verdict = Err(FsError::PermissionDenied);
 const ATTEMPTS: usize = 500;
 /// The operations and calls that a read-only client may send.
 const READING: &str = "SharedLock Unlock CancelLock InsistLock ReturnLocks Settle \
-    EndTurn Recalls Leases AwaitLock Capability Quota Room Totals BeginWatch Watch WatchAuthors Snapshot";
+    EndTurn Recalls Leases AwaitLock Capability Quota Room Totals BeginWatch Watch WatchAuthors Snapshot TrashBound";
 /// Those that rely on an earlier `open`.
 const OF_OPEN_FILES: &str = "SetAttributes Lock SharedLock LeaseLocks WriteInline MoveOut ReportWrite Extend \
     SpaceInline RenewMark AnnounceMove AnnounceStaged WriteStaged WriteStored Read AppendTurn Capability";

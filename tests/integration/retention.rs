@@ -1,0 +1,94 @@
+//! What the cluster keeps by itself has a bound, and what is being read stays.
+
+use ministry_tests::{Cluster, Plan};
+
+use crate::story::story;
+
+const TRASH: &str = r#"
+    kept() { ministryctl --json trash list "$1" | sed -n 's/^ *"path": "\(.*\/.*\/.*\)",/\1/p' | sort | xargs; }
+    keeps() { [ "$(kept "$1")" = "$2" ]; }
+    finds() { [[ $(ministryctl doctor) == *"$1"* ]]; }
+"#;
+
+#[test]
+fn neither_a_stashed_log_nor_saved_checkpoints_fill_the_disks() {
+    ministry_tests::needs::root();
+    let script = r#"
+        mkdir m/home m/logs m/other s; head -c 12M /dev/urandom | tee s/log > checkpoint
+        for volume in home logs; do ministryctl quota set :/$volume --bytes 32M; ministryctl trash set :/$volume --keep 7d; done
+        says 'can fill the disks' ministryctl stash create :/logs s; soon finds 'can fill the disks, and so can 1 other'
+        for volume in home logs; do ministryctl trash set :/$volume --max-bytes 13M; done; fails finds 'can fill'
+        has_room() { (($(df -m --output=avail "$disk" | tail -n 1) > 70)); }
+        for round in {1..8}; do
+            echo line >> s/log; ministryctl stash sync s
+            dd if=checkpoint of=m/home/new bs=1M conv=fsync; mv m/home/new m/home/checkpoint
+            soon has_room
+        done
+        rm m/home/checkpoint; soon keeps :/home /home/checkpoint
+        dd if=/dev/urandom of=m/other/file bs=1M count=40 conv=fsync
+        soon finds 'the trash of /home has reached its bound of 13'
+        ministryctl trash restore :/home/checkpoint; cmp checkpoint m/home/checkpoint
+        ministryctl stash forget s; [[ $(ministryctl stash create :/logs s 2>&1) != *warning* ]]"#;
+    let cluster = Cluster::with(Plan { nodes: 3, disk_bytes: Some(200 << 20), ..Plan::default() });
+    story(&cluster, &[TRASH, script].concat()).env("disk", cluster.data(0)).ok();
+}
+
+#[test]
+fn older_versions_leave_a_trash_first_and_then_the_oldest_removals_of_all_ministries() {
+    let script = r#"
+        mkdir -p m/t/{a,b,own}; ministryctl ministry split :/t/b --wait; ministryctl volume create :/t/a
+        ministryctl trash set :/t --keep 1d; ministryctl trash set :/t/own --keep 1d
+        remove() { dd if=/dev/urandom of="m/t/$1" bs=1M count="${2:-1}" conv=fsync; rm "m/t/$1"; ministryctl sync m/; }
+        for name in own/0 a/1 b/2 a/3 b/twice b/twice; do remove $name; done
+        has_size() { [[ $(ministryctl --json volume list :/t) == *"\"trash_bytes\": $(($1 << 20))"* ]]; }
+        bound() { ministryctl trash set :/t --max-bytes $1M; soon has_size $1; is "$(kept :/t)" "$2 /t/own/0"; }
+        bound 5 '/t/a/1 /t/a/3 /t/b/2 /t/b/twice /t/b/twice'
+        bound 4 '/t/a/1 /t/a/3 /t/b/2 /t/b/twice'
+        bound 2 '/t/a/3 /t/b/twice'
+        remove a/huge 3; soon keeps :/t '/t/a/3 /t/b/twice /t/own/0'
+        says 'at most 2' ministryctl trash set :/t --keep 2d
+        says '"max_bytes": null' ministryctl --json trash set :/t --max-bytes none
+        fails_with 'needs a time' ministryctl trash set :/t/b --max-bytes 1M
+        ministryctl trash restore :/t; ministryctl check"#;
+    story(&Cluster::light(1), &[TRASH, script].concat()).ok();
+}
+
+#[test]
+fn a_schedule_spares_what_a_restore_a_mirror_and_a_mount_read() {
+    let script = r#"
+        newest() { ls "m/$1/.snapshots" 2> /dev/null | grep auto | tail -n 1; }
+        has_one() { [ -n "$(newest "$1")" ]; }
+        volumes='failed mirrored mounted done'
+        while (($(date +%-S) > 40)); do sleep 1; done
+        for volume in $volumes; do
+            mkdir m/$volume; echo good > m/$volume/file; ministryctl snapshot schedule :/$volume --every 1m --keep 1
+        done
+        for volume in $volumes; do soon has_one $volume; declare $volume="$(newest $volume)"; echo ruined > m/$volume/file; done
+        ministryctl snapshot restore :/done "$done"
+        fails_with 'open or locked' flock m/failed/file ministryctl snapshot restore :/failed "$failed"
+        mkdir view; ministryctl mount --identity "$client" view -o "subdir=/mounted,snapshot=$mounted"
+        # The mirror stands still at its first message, because the pipe is full.
+        mkfifo pipe; exec 7<> pipe; head -c 64K /dev/zero >&7
+        ministryctl mirror :/mirrored copy --snapshots 2> pipe & mirror=$!
+        has_rotated() { [ "$(newest "$1")" != "${!1}" ]; }
+        for volume in $volumes; do soon has_rotated $volume; done
+        [[ $(ministryctl snapshot list :/done) != *"$done"* ]]
+        head -c 64K <&7 > /dev/null; wait $mirror
+        ministryctl snapshot restore :/failed "$failed"
+        is "$(cat m/failed/file copy/file view/file | xargs)" 'good good good'
+        ministryctl umount view"#;
+    let cluster = Cluster::light(1);
+    story(&cluster, script).env("client", cluster.new_client("reader")).ok();
+}
+
+#[test]
+fn a_new_schedule_names_what_it_will_delete_and_an_update_keeps_the_rest() {
+    let script = r#"
+        schedule() { ministryctl snapshot schedule :/ "$@"; }
+        fails_with 'no schedule to update' schedule --update --keep 2
+        schedule --every 365d --keep 2 --daily 7 --weekly 4; soon [ -e m/.snapshots ]
+        says '--every 365d --keep 3 --daily 7 --weekly 4' schedule --update --keep 3
+        says '"expiring": []' schedule --update --weekly 0 --json
+        says "the new schedule deletes $(ls m/.snapshots);" schedule --every 365d --keep 1"#;
+    story(&Cluster::light(1), script).ok();
+}
