@@ -1,7 +1,10 @@
 //! What the cluster keeps by itself has a bound, and what is being read stays.
 
-use ministry_tests::{Cluster, Plan};
+use std::os::unix::fs::MetadataExt;
 
+use ministry_tests::{Cluster, Plan, sizes, wait};
+
+use crate::MINUTE;
 use crate::story::story;
 
 const TRASH: &str = r#"
@@ -91,4 +94,54 @@ fn a_new_schedule_names_what_it_will_delete_and_an_update_keeps_the_rest() {
         says '"expiring": []' schedule --update --weekly 0 --json
         says "the new schedule deletes $(ls m/.snapshots);" schedule --every 365d --keep 1"#;
     story(&Cluster::light(1), script).ok();
+}
+
+#[test]
+fn a_cut_under_a_snapshot_needs_no_space_and_one_to_zero_copies_nothing() {
+    ministry_tests::needs::root();
+    let mib = sizes::size("MINISTRY_CUT_MIB", 96, 1024);
+    let disk_bytes = Some((mib * 9 / 8 + 220) << 20);
+    let mut cluster = Cluster::with(Plan { nodes: 3, disk_bytes, ..Plan::default() });
+    let run = |cluster: &Cluster, script: &str| {
+        story(cluster, script).env("mib", mib.to_string()).ok();
+    };
+    run(
+        &cluster,
+        r#"
+        mkdir m/v m/other; ministryctl volume create :/v
+        dd if=/dev/urandom of=m/v/dump bs=1M count=$mib iflag=fullblock conv=fsync
+        for name in half changed; do dd if=/dev/urandom of=m/v/$name bs=1M count=24 conv=fsync; done
+        (cd m/v; cksum *) > sums; ministryctl snapshot create :/v before
+        echo change | dd of=m/v/changed conv=notrunc,fsync
+        fails_with 'No space' dd if=/dev/urandom of=m/other/ballast bs=1M oflag=sync"#,
+    );
+    let nodes = [0, 1, 2].map(|node| cluster.running(node).id());
+    // The bytes that the process has given to the disk's cache, for file data and for its logs.
+    let written = |node: u32| -> u64 {
+        let counts = std::fs::read_to_string(format!("/proc/{node}/io")).unwrap();
+        counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).unwrap()
+    };
+    let moved = |node| cluster.metric(node, "ministry_storage_moved_objects_total");
+    let objects = |name| cluster.objects_of(cluster.mount(0).join(name).metadata().unwrap().ino());
+    let (dump, before) = (objects("v/dump"), nodes.map(written));
+    run(&cluster, ": > m/v/dump");
+    wait::until_true(MINUTE, "all objects are moved", || {
+        (0..3).map(moved).sum::<f64>() as usize == dump.len()
+    });
+    let grown = [0, 1, 2].map(|node| written(nodes[node]) - before[node]);
+    println!("the nodes have written {grown:?} bytes for {} objects", dump.len());
+    assert!(grown.iter().all(|bytes| *bytes < 1 << 20), "{grown:?}");
+    run(&cluster, "truncate -s 5000 m/v/half; : > m/v/changed");
+    wait::until_true(MINUTE, "the other files are cut", || {
+        let mut all = objects("v/half").into_iter().chain(objects("v/changed"));
+        all.all(|object| object.metadata().is_ok_and(|found| found.len() <= 5000))
+    });
+    run(
+        &cluster,
+        r#"
+        (cd m/v/.snapshots/before; cksum *) | cmp - sums; is "$(stat -c %s m/v/* | xargs)" '0 0 5000'
+        ministryctl snapshot delete :/v before
+        soon dd if=/dev/urandom of=m/v/dump bs=1M count=$mib iflag=fullblock conv=fsync
+        ministryctl check"#,
+    );
 }

@@ -13,7 +13,7 @@ use ministry_types::government::Event;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::migration::{Migration, MigrationOptions};
 use ministry_types::pools::{PoolId, Replication};
-use ministry_types::retention::RetentionChange;
+use ministry_types::retention::{Retention, RetentionChange};
 use ministry_types::snapshots::{Snapshot, SnapshotId, Snapshots};
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{InodeId, LogIndex, MinistryId, NodeId, ObjectId};
@@ -382,13 +382,15 @@ impl Operator {
             .await;
     }
 
-    /// Repeats a change until it is made.
-    pub async fn change_retention(&self, change: RetentionChange) {
-        let send = |admin: AdminClient, context| async move {
-            admin.retention(context, Some(change)).await
-        };
-        while self.order_at_once(send).await.is_none() {
-            sleep(AGAIN / 10).await;
+    /// Returns the bounds and holds. Repeats a change of them until it is made.
+    pub async fn retention(&self, change: Option<RetentionChange>) -> Retention {
+        let send =
+            |admin: AdminClient, context| async move { admin.retention(context, change).await };
+        loop {
+            match self.order_at_once(send).await {
+                Some(retention) => return retention,
+                None => sleep(AGAIN / 10).await,
+            }
         }
     }
 

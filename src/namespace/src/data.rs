@@ -14,13 +14,14 @@
 
 use std::ops::{ControlFlow, Range};
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::KvError;
 use ministry_types::limits::{
     BLOCK_BYTES, CHUNK_BYTES, FILE_BYTES_MAX, INLINE_BYTES_MAX, TRUNCATE_MARKS_MAX,
     YOUNG_FILE_BYTES_MAX,
 };
 use ministry_types::operations::{Outcome, WriteAt, move_out_mark};
-use ministry_types::shadows::Shadow;
+use ministry_types::shadows::{NOTICE_SIZE, Shadow};
 use ministry_types::{
     Attributes, ChunkNumber, FsError, InodeId, Layout, SpaceChange, Timestamp, TruncateMark, mutant,
 };
@@ -70,6 +71,9 @@ impl Work<'_> {
             if !mutant!("truncation-begins-no-shadow") {
                 self.begin_shadow(record)?;
             }
+            if size < old {
+                self.announce_cut(record, size)?;
+            }
             self.add_mark(record, size.min(old))?;
         }
         if size < old {
@@ -78,6 +82,18 @@ impl Work<'_> {
         record.attributes.size = size;
         record.data_end = record.data_end.max(size);
         Ok(Resized::Done)
+    }
+
+    /// Adds a notice if a cut removes bytes that a snapshot can need. It takes no place that the cut needs in the list.
+    fn announce_cut(&mut self, record: &mut InodeRecord, size: u64) -> Ruled<()> {
+        let marks = record.attributes.layout.marks();
+        if Shadow::current(marks).is_some_and(|shadow| size < shadow.end)
+            && marks.len() < TRUNCATE_MARKS_MAX / 2
+            && self.records().level()? >= FeatureLevel::FREEING_CUTS
+        {
+            self.add_mark(record, NOTICE_SIZE)?;
+        }
+        Ok(())
     }
 
     fn resize_inline(&mut self, record: &mut InodeRecord, size: u64) -> Ruled<Resized> {

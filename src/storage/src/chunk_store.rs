@@ -9,6 +9,7 @@
 //! objects/ab/cd/<inode>.<shard>.sum     header (magic, format, truncate sequence, owner), then the checksums
 //! spoiled/<inode>.<block>            former data of spoiled blocks, for the operator
 //! spoiled/<inode>.<block>.<time>     intact blocks that were replaced, for a week
+//! moves/                             objects that become shadows at their next cut (see that module)
 //! intents                            regions whose checksums may be outdated (see that module)
 //! tombstones                         inodes that were purged last
 //! cluster                            the cluster that the store belongs to
@@ -56,6 +57,7 @@ mod index;
 mod intents;
 pub mod legacy;
 mod levelling;
+mod moves;
 mod object;
 mod processes;
 mod purge;
@@ -251,6 +253,14 @@ impl Sender<'_> {
     }
 }
 
+/// The space that a write uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Room {
+    AboveReserve,
+    /// The caller has found it.
+    Granted,
+}
+
 /// The store. See the module.
 #[derive(Debug)]
 pub struct ChunkStore {
@@ -269,6 +279,9 @@ pub struct ChunkStore {
     uncertain: UncertainRegions,
     recomputed: recovery::Recomputed,
     kept: Mutex<UncertainRegions>,
+    moves: moves::Moves,
+    /// Held during a write into the reserve of the disk.
+    borrowing: Mutex<()>,
 }
 
 impl ChunkStore {
@@ -278,6 +291,7 @@ impl ChunkStore {
         disk.create_dir("objects").map_err(ChunkError::from_io("create", "objects"))?;
         disk.sync_dir("").map_err(|error| ChunkError::sync("the data folder", &error))?;
         let in_doubt = recovery::is_in_doubt(&*disk)?;
+        let moves = moves::Moves::open(&*disk)?;
         let tombstones = Tombstones::open(Arc::clone(&disk), in_doubt)?;
         let has_intents = disk.exists(intents::PATH);
         if !has_intents.map_err(ChunkError::from_io("check for", intents::PATH))? {
@@ -312,6 +326,8 @@ impl ChunkStore {
             processes,
             uncertain,
             kept: Mutex::default(),
+            moves,
+            borrowing: Mutex::default(),
         })
     }
 
@@ -359,7 +375,8 @@ impl ChunkStore {
         block_checksums: Option<&[u32]>,
         truncates: &[TruncateMark],
     ) -> Result<Written, ChunkError> {
-        self.write_from(object, offset, data, block_checksums, Sender::Knows(truncates))
+        let sender = Sender::Knows(truncates);
+        self.write_from(object, offset, data, block_checksums, sender, Room::AboveReserve)
     }
 
     fn write_from(
@@ -369,13 +386,15 @@ impl ChunkStore {
         data: &[u8],
         block_checksums: Option<&[u32]>,
         sender: Sender<'_>,
+        room: Room,
     ) -> Result<Written, ChunkError> {
+        let disk = (room == Room::AboveReserve).then_some(&*self.disk);
         self.watched(|| {
             check_range(offset, data.len())?;
             self.refuse_purged(id)?;
             let object = self.objects.get(id);
             let is_new = !self.has_files(&object)?;
-            if is_new {
+            if is_new && disk.is_some() {
                 self.refuse_when_full(id, BLOCK)?;
             }
             let wanted = Regions::of_bytes(offset, data.len() as u64);
@@ -388,8 +407,10 @@ impl ChunkStore {
             if data.is_empty() {
                 return Ok(Written { newly_allocated: 0 });
             }
-            self.admit_change(id, data.len() as u64, sender)?;
-            let result = files.write(&*self.disk, offset, data, block_checksums);
+            if disk.is_some() {
+                self.admit_change(id, data.len() as u64, sender)?;
+            }
+            let result = files.write(disk, offset, data, block_checksums);
             // Even after a failure, because a part may be written.
             object.changed();
             let newly_allocated = result? * BLOCK;
@@ -496,6 +517,7 @@ impl ChunkStore {
     }
 
     fn remove_files(&self, id: ObjectId, state: &mut ObjectState) -> Result<(), ChunkError> {
+        self.moves.cancel(&*self.disk, id)?;
         *state = ObjectState { loaded: true, files: None, purged: state.purged };
         for ending in ["data", "sum"] {
             let path = format!("{}.{ending}", object_path(id));
@@ -789,7 +811,7 @@ impl ChunkStore {
         match lock()? {
             (state, None) => return Ok(state),
             // It cuts nothing. A snapshot must not wait for a sync.
-            (mut state, Some(cut)) if cut.shadow().is_some() => {
+            (mut state, Some(cut)) if cut.shadow().is_some() && !self.moves.has(object.id) => {
                 return self.cut(object, &mut state, cut).map(|()| state);
             }
             _ => {}
@@ -821,6 +843,8 @@ impl ChunkStore {
             None
         };
         self.generations.note_change();
+        self.move_if_prepared(object, state, cut.sequence)?;
+        let Some(files) = &mut state.files else { return Ok(()) };
         let result = files.cut(cut.size, cut.sequence);
         object.header_changed();
         result

@@ -364,6 +364,8 @@ metrics_table! {
         "Duration of a sync of file data to the disk.";
     "ministry_storage_syncs_total" Counter Count Stable []
         "Syncs of file data, checksums, names or intents to the disk.";
+    "ministry_storage_moved_objects_total" Counter Count Experimental []
+        "Objects that a truncation has given to a snapshot without a copy.";
     "ministry_storage_intents" Gauge Count Experimental []
         "Inodes with regions in the write-intent map.";
     "ministry_storage_damaged_blocks_total" Counter Count Stable []

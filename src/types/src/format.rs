@@ -106,6 +106,9 @@ impl FeatureLevel {
     /// A trash can have a bound, readers hold their snapshots, and backups are recorded.
     pub const RETENTION: FeatureLevel = FeatureLevel(4);
 
+    /// Under a snapshot, a cut moves its object or frees each region that it has saved.
+    pub const FREEING_CUTS: FeatureLevel = FeatureLevel(4);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

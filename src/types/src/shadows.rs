@@ -13,6 +13,10 @@ pub const SLOT_SHIFT: u32 = 53;
 /// Number of shadows that a file can have, with those that are still to be pruned.
 pub const SHADOW_SLOTS: u16 = 1023;
 
+/// The size in a *notice*: a mark that cuts nothing, and is logged together with the cut that follows it. No reader has it
+/// as its newest mark. So an object with its sequence shows the bytes behind that cut to nobody, and can free them early.
+pub const NOTICE_SIZE: u64 = 1 << 62;
+
 const FLAG: u64 = 1 << 63;
 const BELOW_SLOT: u64 = (1 << SLOT_SHIFT) - 1;
 
@@ -56,6 +60,11 @@ impl TruncateMark {
             slot: ((self.size & !FLAG) >> SLOT_SHIFT) as u16,
             end: self.size & BELOW_SLOT,
         })
+    }
+
+    /// Returns whether it announces the next mark. See [`NOTICE_SIZE`].
+    pub fn is_notice(self) -> bool {
+        self.size == NOTICE_SIZE
     }
 }
 

@@ -412,6 +412,18 @@ pub enum SnapshotAction {
         /// As for a read.
         slots: u16,
     },
+    /// From a master: returns [`DataOutcome::Measured`] with a hash of the checksums of the object, if that can become this
+    /// shadow as a whole. Otherwise the reply is [`DataOutcome::Done`]. Like the next ones, it has wire version 33.
+    Fingerprint(Shadow),
+    /// From a master: syncs the object, and durably notes that it becomes the shadow of the marks at a later cut.
+    PrepareMove {
+        /// The sequence of that cut.
+        cut: u64,
+    },
+    /// As [`SnapshotAction::Save`], for blocks whose space is freed next. They may use a part of the disk's reserve.
+    SaveToFree(Vec<Extent>),
+    /// From a master: makes holes of these whole blocks, because a shadow has them now.
+    Free(Range<u64>),
 }
 
 impl SnapshotAction {
@@ -421,7 +433,10 @@ impl SnapshotAction {
             SnapshotAction::Read { .. } => "read_snapshot",
             SnapshotAction::Seek { .. } => "seek_snapshot",
             SnapshotAction::Prune { .. } => "prune",
-            SnapshotAction::Save(_) => "save",
+            SnapshotAction::Save(_) | SnapshotAction::SaveToFree(_) => "save",
+            SnapshotAction::Fingerprint(_) => "fingerprint",
+            SnapshotAction::PrepareMove { .. } => "prepare_move",
+            SnapshotAction::Free(_) => "free",
             SnapshotAction::Measure { .. } => "measure",
             SnapshotAction::Discard(_) => "discard",
         }
@@ -434,6 +449,7 @@ impl SnapshotAction {
             SnapshotAction::Read { .. }
                 | SnapshotAction::Seek { .. }
                 | SnapshotAction::Measure { .. }
+                | SnapshotAction::Fingerprint(_)
         )
     }
 }
@@ -534,8 +550,8 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// The empty range that marks a file of a [`DataAction::PurgeList`], or a discarded shadow.
-    /// Its minister repeats it, so a new master need not.
+    /// The empty range that marks a file of a [`DataAction::PurgeList`], or a shadow that is discarded or about to be
+    /// moved in. Its minister repeats it, so a new master need not.
     pub const LISTED_PURGE: Range<u64> = Range { start: 1, end: 1 };
 }
 
@@ -623,9 +639,14 @@ impl DataAction {
     /// Returns the first wire version that has the action.
     pub fn wire_version(&self) -> u32 {
         match self {
-            DataAction::Mend(Mend::ForgetRemovals) | DataAction::Missed { .. } => {
-                WIRE_VERSION_OF_LEVEL_4
-            }
+            DataAction::Mend(Mend::ForgetRemovals)
+            | DataAction::Missed { .. }
+            | DataAction::Snapshot(
+                SnapshotAction::Fingerprint(_)
+                | SnapshotAction::PrepareMove { .. }
+                | SnapshotAction::SaveToFree(_)
+                | SnapshotAction::Free(_),
+            ) => WIRE_VERSION_OF_LEVEL_4,
             DataAction::Examine
             | DataAction::Dirty(_)
             | DataAction::ClosedBy

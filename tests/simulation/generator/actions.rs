@@ -111,6 +111,8 @@ actions! {
     ReadSnapshot: 6, snapshots::read;
     DiffSnapshot: 4, snapshots::diff;
     RestoreSnapshot: 2, snapshots::restore;
+    CutUnderSnapshot: 5, snapshots::cut;
+    HoldSnapshot: 2, snapshots::hold;
     DeleteSnapshot: 7, snapshots::delete;
 }
 

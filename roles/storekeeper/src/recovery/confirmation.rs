@@ -15,10 +15,11 @@ use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use ministry_storage::{DAMAGED_DIGEST, Digest};
 use ministry_types::limits::{BLOCK_BYTES, FILE_BYTES_MAX};
+use ministry_types::shadows::Shadow;
 use ministry_types::{Epoch, NodeId, ObjectId};
-use ministry_wire::data::{DataAction, DataError, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, SnapshotAction};
 
-use super::copies::{Ballot, Copies};
+use super::copies::{self, Ballot, Copies};
 use super::failure::Failure;
 use super::majority::reads_same;
 use super::walk::{region_end, span};
@@ -98,6 +99,26 @@ pub async fn next_data(
     let slaves = recovery.replication.view.in_sync_slaves(request.pg, since);
     let ballots = try_join_all(slaves.iter().map(|node| ballot(copies, *node, &bytes))).await?;
     Ok(ballots.iter().filter_map(|ballot| ballot.next).min())
+}
+
+/// Returns whether the object can become this shadow at each in-sync member, and has the same checksums at all.
+pub async fn is_movable(
+    recovery: &Recovery,
+    since: Epoch,
+    request: &DataRequest,
+    shadow: Shadow,
+) -> Result<bool, DataError> {
+    let (replication, object) = (&recovery.replication, request.object());
+    let mine = replication.local.fingerprint(object, shadow).await?;
+    if mine == DataOutcome::Done {
+        return Ok(false);
+    }
+    let action = DataAction::Snapshot(SnapshotAction::Fingerprint(shadow));
+    let question = DataRequest::new(request.pg, object, since, action);
+    let slaves = replication.view.in_sync_slaves(request.pg, since);
+    let asked = slaves.iter().map(|node| copies::ask(replication, since, *node, question.clone()));
+    let replies = try_join_all(asked).await?;
+    Ok(replies.into_iter().all(|reply| reply.is_some_and(|(theirs, _)| theirs == mine)))
 }
 
 /// Asks one slave after the other, until each block is confirmed.

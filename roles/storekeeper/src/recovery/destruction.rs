@@ -1,5 +1,7 @@
 //! The orders of a master that destroy the copy of a member. Each takes a [`Proof`], and no other module names them.
 
+use std::ops::Range;
+
 use ministry_types::shadows::Shadow;
 use ministry_wire::data::{Alignment, DataAction, Mend, SnapshotAction};
 
@@ -25,6 +27,12 @@ pub(super) fn purge(proof: Proof) -> DataAction {
 pub fn discard_shadow(proof: Proof, shadow: Shadow) -> DataAction {
     note(proof, "discarding a shadow");
     DataAction::Snapshot(SnapshotAction::Discard(shadow))
+}
+
+/// Returns the order to remove these blocks of a shadow, which is being merged.
+pub fn free_merged(proof: Proof, bytes: Range<u64>) -> DataAction {
+    note(proof, "freeing merged blocks");
+    DataAction::Snapshot(SnapshotAction::Free(bytes))
 }
 
 /// Returns the alignment that makes a returning member remove its copy.

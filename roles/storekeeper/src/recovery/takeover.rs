@@ -44,8 +44,8 @@ use super::failure::Failure;
 use super::levelling::Levelling;
 use super::purpose::Purpose;
 use super::{Recovery, restart};
+use crate::replication::history::ALLOCATION;
 use crate::replication::loans::until_known;
-use crate::replication::unfinished::ALLOCATION;
 use crate::replication::{Replication, effects};
 
 /// Pause between two questions to a member.

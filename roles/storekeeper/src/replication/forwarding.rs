@@ -390,9 +390,9 @@ fn is_intact(request: &DataRequest, payload: &Bytes) -> bool {
             *sums == checksums(*offset, payload)
         }
         DataAction::WriteList { extents, .. }
-        | DataAction::Snapshot(SnapshotAction::Save(extents)) => {
-            Extent::are_intact(extents, payload)
-        }
+        | DataAction::Snapshot(
+            SnapshotAction::Save(extents) | SnapshotAction::SaveToFree(extents),
+        ) => Extent::are_intact(extents, payload),
         _ => true,
     }
 }

@@ -4,12 +4,16 @@
 use std::ops::Range;
 
 use ministry_types::layout::cut_due;
+use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::{Epoch, InodeId};
 use ministry_wire::data::Unfinished;
 
 use super::missed::Missed;
-use super::unfinished::ALLOCATION;
 use crate::disk::local::ALL_BYTES;
+
+/// The range in the record of an allocation. That replaces no byte, so a difference in its real range is damage, which no
+/// master may spread. The range is empty and begins with a block, so a master of an earlier release copies nothing either.
+pub const ALLOCATION: Range<u64> = BLOCK_BYTES as u64..BLOCK_BYTES as u64;
 
 /// With more periods, the oldest two become one.
 const PERIODS_MAX: usize = 4;

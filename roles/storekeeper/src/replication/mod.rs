@@ -17,7 +17,7 @@ pub mod dirty;
 pub mod effects;
 pub mod forwarding;
 pub mod groups;
-mod history;
+pub mod history;
 pub mod loans;
 pub mod missed;
 pub mod progress;

@@ -208,9 +208,9 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         DataAction::Write { offset, .. } => (*offset..offset + payload as u64, false),
         // With the gaps, so that it has one place in the queue.
         DataAction::WriteList { extents, .. }
-        | DataAction::Snapshot(SnapshotAction::Save(extents)) => {
-            (extents.first()?.offset..extents.last()?.bytes().end, false)
-        }
+        | DataAction::Snapshot(
+            SnapshotAction::Save(extents) | SnapshotAction::SaveToFree(extents),
+        ) => (extents.first()?.offset..extents.last()?.bytes().end, false),
         DataAction::Read { offset, length } | DataAction::Vouch { offset, length, .. } => {
             (*offset..offset + u64::from(*length), true)
         }

@@ -148,7 +148,9 @@ pub fn asks_for_sync(request: &DataRequest) -> bool {
 fn saves_blocks(request: &DataRequest) -> bool {
     let is_numbered = request.forwarded.is_some_and(|of| of.number > 0);
     match request.action {
-        DataAction::Snapshot(SnapshotAction::Save(_)) => !mutant!("saved-block-is-not-synced"),
+        DataAction::Snapshot(SnapshotAction::Save(_) | SnapshotAction::SaveToFree(_)) => {
+            !mutant!("saved-block-is-not-synced")
+        }
         DataAction::Restore { .. } => request.inode.is_shadow() && is_numbered,
         _ => false,
     }

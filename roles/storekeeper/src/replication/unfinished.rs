@@ -27,20 +27,17 @@ use std::sync::Arc;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::pools::Pools;
+use ministry_types::shadows::Shadow;
 use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, SpaceChange, mutant};
 use ministry_wire::data::{DataAction, DataRequest, Forwarded, SnapshotAction, Unfinished};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use super::history::{History, changed_bytes};
+use super::history::{ALLOCATION, History, changed_bytes};
 use super::missed::Missed;
 use super::range_locks::claim;
 use super::view::Standing;
 use crate::disk::local::ALL_BYTES;
-
-/// The range in the record of an allocation. That replaces no byte, so a difference in its real range is damage, which no
-/// master may spread. The range is empty and begins with a block, so a master of an earlier release copies nothing either.
-pub const ALLOCATION: Range<u64> = BLOCK_BYTES as u64..BLOCK_BYTES as u64;
 
 /// A master's process: its node and its incarnation.
 type Master = (NodeId, u64);
@@ -200,7 +197,9 @@ pub fn record_of(request: &DataRequest, payload: usize) -> Record {
     let bytes = match &request.action {
         // Without the gaps, which can be nearly a whole chunk.
         DataAction::WriteList { extents, .. }
-        | DataAction::Snapshot(SnapshotAction::Save(extents)) => {
+        | DataAction::Snapshot(
+            SnapshotAction::Save(extents) | SnapshotAction::SaveToFree(extents),
+        ) => {
             let extents = if mutant!("list-is-recorded-in-part") {
                 &extents[..2.min(extents.len())]
             } else {
@@ -212,6 +211,16 @@ pub fn record_of(request: &DataRequest, payload: usize) -> Record {
             let listed = |inode| Unfinished { inode, ..entry(Unfinished::LISTED_PURGE) };
             return request.inodes().map(listed).collect();
         }
+        // A member that misses it will lack the shadow. The others need no levelling, because the cut completes their move.
+        DataAction::Snapshot(SnapshotAction::PrepareMove { .. }) => {
+            let shadow = Shadow::current(&request.truncates).map(|of| Unfinished {
+                inode: request.inode.shadow(of.slot),
+                truncates: Vec::new(),
+                ..entry(Unfinished::LISTED_PURGE)
+            });
+            return shadow.into_iter().chain([entry(0..0)]).collect();
+        }
+        DataAction::Snapshot(SnapshotAction::Free(bytes)) => bytes.clone(),
         // The truncations are enough. The ministry repeats a removal until all members have it.
         DataAction::Truncate { .. }
         | DataAction::Snapshot(SnapshotAction::Fence { .. })

@@ -306,6 +306,9 @@ async fn carry_out(
             let found = replication.local.examine(request.object()).await?;
             return Ok(no_payload(DataOutcome::Examined(found)));
         }
+        (DataAction::Snapshot(SnapshotAction::Fingerprint(shadow)), _) => {
+            return replication.local.fingerprint(request.object(), *shadow).await.map(no_payload);
+        }
         (DataAction::Dirty(_) | DataAction::Missed { .. }, _) => {
             return Ok(records::answer(recovery, request));
         }

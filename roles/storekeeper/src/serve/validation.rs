@@ -95,7 +95,7 @@ pub(super) fn validate_request(
         DataAction::Write { .. }
             | DataAction::WriteList { .. }
             | DataAction::Restore { .. }
-            | DataAction::Snapshot(SnapshotAction::Save(_))
+            | DataAction::Snapshot(SnapshotAction::Save(_) | SnapshotAction::SaveToFree(_))
             | DataAction::Remember
     );
     if payload != 0 && !has_payload {
@@ -222,11 +222,22 @@ fn check_for_snapshot(
     action: &SnapshotAction,
     payload: usize,
 ) -> Result<(), DataError> {
-    let is_for_shadow = matches!(action, SnapshotAction::Save(_) | SnapshotAction::Discard(_));
-    let is_for_members = is_for_shadow || matches!(action, SnapshotAction::Fence { .. });
-    if is_for_shadow != request.inode.is_shadow()
-        || (request.forwarded.is_some() && !is_for_members)
-    {
+    let (is_shadow, is_forwarded) = (request.inode.is_shadow(), request.forwarded.is_some());
+    let is_right = match action {
+        SnapshotAction::Save(_) | SnapshotAction::SaveToFree(_) | SnapshotAction::Discard(_) => {
+            is_shadow
+        }
+        SnapshotAction::Free(_) => is_forwarded,
+        SnapshotAction::Fingerprint(_) | SnapshotAction::PrepareMove { .. } => {
+            is_forwarded && !is_shadow
+        }
+        SnapshotAction::Fence { .. } => !is_shadow,
+        SnapshotAction::Read { .. }
+        | SnapshotAction::Seek { .. }
+        | SnapshotAction::Prune { .. }
+        | SnapshotAction::Measure { .. } => !is_forwarded && !is_shadow,
+    };
+    if !is_right {
         return Err(invalid("the request is not for this object or this node"));
     }
     match action {
@@ -252,8 +263,15 @@ fn check_for_snapshot(
         SnapshotAction::Prune { shadow, heir, .. } => {
             heir.iter().chain([shadow]).copied().try_for_each(check_shadow)
         }
-        SnapshotAction::Discard(_) | SnapshotAction::Measure { .. } => Ok(()),
-        SnapshotAction::Save(extents) => {
+        SnapshotAction::Fingerprint(shadow) => check_shadow(*shadow),
+        SnapshotAction::Free(bytes) if bytes.is_empty() || bytes.end > LAST_BLOCK_END => {
+            Err(invalid("no file has these blocks"))
+        }
+        SnapshotAction::Discard(_)
+        | SnapshotAction::Measure { .. }
+        | SnapshotAction::PrepareMove { .. }
+        | SnapshotAction::Free(_) => Ok(()),
+        SnapshotAction::Save(extents) | SnapshotAction::SaveToFree(extents) => {
             check_list(extents, payload, DATA_FRAME_BYTES_MAX / BLOCK_BYTES)?;
             extents.iter().try_for_each(|of| check_blocks(of.offset, of.length.into()))
         }

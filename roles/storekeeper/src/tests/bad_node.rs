@@ -81,7 +81,7 @@ impl Bench {
     async fn assert_read(&self) {
         self.log_marks();
         let (client, inode) = (self.cluster.client(2), self.object.inode);
-        let read = client.read(inode, 0, LENGTH as u64, CHUNK, &self.marks, soon()).await;
+        let read = client.read(inode, 0, self.bytes.len() as u64, CHUNK, &self.marks, soon()).await;
         assert!(read.unwrap() == self.bytes, "wrong bytes");
     }
 

@@ -39,6 +39,7 @@ mod remove;
 mod renew;
 mod rescue;
 mod retention;
+mod retention_findings;
 mod revive;
 mod revoke;
 mod scrub;

@@ -134,7 +134,7 @@ pub async fn doctor(global: &Global, args: &WatchArgs) -> Result<(), Failure> {
         let paths = files.iter().copied().zip(paths::of_files(&access, &files).await).collect();
         let (snapshots, retention) = tokio::join!(
             super::snapshot::space::findings(global, &status),
-            super::retention::findings(global, &status)
+            super::retention_findings::findings(global, &status)
         );
         let further = [local, snapshots, retention, of_health(&health, &paths), unknown].concat();
         Ok::<_, Failure>(report::doctor(&status, &stuck, further))

@@ -1,24 +1,16 @@
 //! Reads and changes the bounds of trashes, the holds on snapshots and the records of backups, for several commands.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use anyhow::anyhow;
-use ministry_report::findings::{Finding, of_retention};
 use ministry_types::Timestamp;
 use ministry_types::format::FeatureLevel;
 use ministry_types::retention::{Retention, RetentionChange};
-use ministry_types::volumes::{Volume, VolumeId};
-use ministry_wire::admin::Status;
-use tokio::time::timeout;
+use ministry_types::volumes::VolumeId;
 
-use super::volume;
 use crate::access::{Access, Repeat};
-use crate::cli::Global;
 use crate::failure::Failure;
-
-/// Time after which `doctor` goes on without these findings.
-const DOCTOR_PATIENCE: Duration = Duration::from_secs(3);
 
 pub fn now() -> Timestamp {
     Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as i64)
@@ -73,27 +65,4 @@ pub async fn trash_sizes(access: &mut Access) -> Result<Option<BTreeMap<VolumeId
         client.trash_sizes(context).await
     });
     Box::pin(asked).await.map(Some)
-}
-
-/// Returns what `doctor` says about trashes and backups.
-pub async fn findings(global: &Global, status: &Status) -> Vec<Finding> {
-    let look = async {
-        let access = &mut Access::open(global)?;
-        let (mut volumes, retention) = (volume::volumes(access).await?, read(access).await?);
-        if retention.backups.is_empty() && volumes.iter().all(|of| of.settings.trash().is_none()) {
-            return Ok(Vec::new());
-        }
-        let Some(sizes) = trash_sizes(access).await? else { return Ok(Vec::new()) };
-        for (id, path) in volume::current_paths(access, &volumes).await {
-            if let Some(row) = volumes.get(id).cloned() {
-                volumes.insert(Volume { path, ..row });
-            }
-        }
-        Ok::<_, Failure>(of_retention(status, (&volumes, &retention), &sizes, now()))
-    };
-    if status.president.is_none() {
-        return Vec::new();
-    }
-    // Other findings say why the cluster does not answer.
-    timeout(DOCTOR_PATIENCE, Box::pin(look)).await.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::options::Options;
 use super::source::Source;
-use super::target::Contents;
 use crate::error::{Error, Locate, Result};
+use crate::index::Index;
 use crate::state_files;
 use crate::trees::{Moment, Tree};
 
@@ -25,21 +25,20 @@ struct Stored {
 /// Fails if the source is a snapshot, and the target has a later state of it. `is_marked`: it is a mirror of this source.
 pub async fn check(
     source: &Source,
-    target: Contents<'_>,
+    (target, index): (&dyn Tree, &Index),
     options: &Options,
     is_marked: bool,
 ) -> Result<()> {
     let moment =
         source.live().and_then(Tree::moment).filter(|_| is_marked && !options.allows_older);
     let Some(Moment { version, snapshot: Some(time) }) = moment else { return Ok(()) };
-    let stored =
-        state_files::read(target.tree, MOMENT).await.at(target.tree.name(), MOMENT.as_ref())?;
+    let stored = state_files::read(target, MOMENT).await.at(target.name(), MOMENT.as_ref())?;
     let stored = stored.and_then(|text| serde_json::from_slice::<Stored>(&text).ok());
     let is_older = match stored.filter(|of| of.origin == source.origin()).map(|of| of.moment) {
         Some(Moment { version: last, snapshot: Some(_) }) => version < last,
         Some(live) if version <= live.version => true,
         // A follower copies for long after its record, and earlier releases have made none.
-        _ => target.index.newest_change()?.is_some_and(|newest| newest.since(time) > TIME_SLACK),
+        _ => index.newest_change()?.is_some_and(|newest| newest.since(time) > TIME_SLACK),
     };
     match source.live().filter(|_| is_older) {
         Some(snapshot) => Err(Error::Older(snapshot.name().to_owned())),

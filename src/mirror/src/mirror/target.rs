@@ -90,7 +90,7 @@ pub async fn inspect(source: &Source, tree: &dyn Tree, options: &Options) -> Res
     }
     let stored = tree.open(INDEX.as_ref(), Open::Read).await.map_err(failed)?;
     let (_, index) = StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?;
-    moments::check(source, Contents { tree, index: &index }, options, is_mirror).await?;
+    moments::check(source, (tree, &index), options, is_mirror).await?;
     Ok(index)
 }
 
@@ -196,7 +196,7 @@ impl<'a> Target<'a> {
         let stored = open_or_create(tree, INDEX).await.map_err(failed)?;
         let (mut stored, index) = StoredIndex::load(tree, INDEX, stored, Key::of_copy).await?;
         stored.trim(&index).await?;
-        moments::check(source, Contents { tree, index: &index }, options, is_mirror).await?;
+        moments::check(source, (tree, &index), options, is_mirror).await?;
         moments::record(source, tree).await?;
         Ok(Target {
             tree,

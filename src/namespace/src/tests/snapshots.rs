@@ -130,3 +130,20 @@ fn a_tree_that_is_removed_without_any_session_stays_in_its_snapshot() {
     assert!(world.rules.is_retained(&world.kv, inode).unwrap());
     assert!(world.rules.at(&world.kv, SnapshotId(1), inode).unwrap().is_some());
 }
+
+#[test]
+fn a_cut_of_what_a_snapshot_has_gets_a_notice_from_level_4_on() {
+    for (level, notices) in [(FeatureLevel::SNAPSHOTS, 0), (FeatureLevel::FREEING_CUTS, 1)] {
+        let mut world = World::new();
+        world.must(&Command::SetLevel { epoch: world.epoch, level });
+        let file = world.file(ROOT, "file");
+        let sizes = [900_000, 500_000, 700_000, 600_000, 0];
+        for (snapshots, size) in [&[][..], &[], &[1], &[1], &[1]].into_iter().zip(sizes) {
+            world.have_snapshots(snapshots);
+            world.set(file, SetAttributes { size: Some(size), ..Default::default() }).unwrap();
+        }
+        let marks = world.stat(file).layout.marks().to_vec();
+        let announced = marks.windows(2).filter(|pair| pair[0].is_notice());
+        assert_eq!(Vec::from_iter(announced.map(|pair| pair[1].size)), vec![0; notices]);
+    }
+}

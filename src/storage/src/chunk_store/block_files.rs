@@ -8,6 +8,7 @@
 //! While the process runs, every block matches its checksum, unless the disk damaged it or it was spoiled. After a
 //! partial write, each block has old or new data, and the checksum of what it has.
 
+mod moving;
 mod opening;
 mod scan;
 mod shadow;
@@ -187,10 +188,10 @@ impl BlockFiles {
     }
 
     /// Writes `data` at `offset`, if the disk has space for the holes that it fills. Returns the
-    /// number of blocks that were holes before.
+    /// number of blocks that were holes before. Without `disk`, the caller has found that space.
     pub(super) fn write(
         &mut self,
-        disk: &dyn Disk,
+        disk: Option<&dyn Disk>,
         offset: u64,
         data: &[u8],
         given: Option<&[u32]>,
@@ -204,7 +205,7 @@ impl BlockFiles {
     /// Writes the checksums first, so that a full disk is detected before any data changes.
     fn write_plain(
         &mut self,
-        disk: &dyn Disk,
+        disk: Option<&dyn Disk>,
         offset: u64,
         data: &[u8],
         given: Option<&[u32]>,
@@ -212,7 +213,10 @@ impl BlockFiles {
         let first = offset / BLOCK;
         let end = (offset + data.len() as u64).div_ceil(BLOCK);
         let old = self.read_sums(first, end)?;
-        let _room = self.find_room(disk, &old)?;
+        let _room = match disk {
+            Some(disk) => self.find_room(disk, &old)?,
+            None => self.verify_unchanged().map(|()| None)?,
+        };
         let new = self.sums_of_write(offset, data, given, &old)?;
         if let Err(error) = self.write_sums(first, &new) {
             // The old checksums are allocated, so writing them again needs no space.

@@ -133,6 +133,7 @@ impl Generations {
 impl ChunkStore {
     /// Lets the store write what this level has added. The marker of the data folder must have it.
     pub fn set_level(&self, level: FeatureLevel) {
+        self.moves.allow(level);
         let is_enough = level >= FeatureLevel::STORE_GENERATIONS;
         self.generations.is_enabled.fetch_or(is_enough, Ordering::Relaxed);
     }

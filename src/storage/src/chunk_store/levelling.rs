@@ -21,7 +21,8 @@ use super::block_files::{DamagedBlock, Scan};
 use super::checksums::{BLOCK, HOLE};
 use super::object::folder_parts;
 use super::{
-    ChunkError, ChunkStore, ReadOut, Regions, Sender, Written, check_range, report_damage, spoiled,
+    ChunkError, ChunkStore, ReadOut, Regions, Room, Sender, Written, check_range, report_damage,
+    spoiled,
 };
 
 /// The first 128 bits of the SHA-256 of a block, or [`HOLE_DIGEST`].
@@ -231,6 +232,7 @@ impl ChunkStore {
             object.in_turn(|| {
                 let mut state = object.state.write();
                 self.load(&object, &mut state, true)?;
+                self.move_if_prepared(&object, &mut state, sequence)?;
                 let Some(files) = &mut state.files else {
                     unreachable!("loading with `create` opens the files");
                 };
@@ -267,7 +269,7 @@ impl ChunkStore {
         data: &[u8],
         block_checksums: Option<&[u32]>,
     ) -> Result<Written, ChunkError> {
-        self.write_from(object, offset, data, block_checksums, Sender::Refills)
+        self.write_from(object, offset, data, block_checksums, Sender::Refills, Room::AboveReserve)
     }
 
     /// Returns the length of an object's data file, or 0 if there is none.
@@ -309,7 +311,7 @@ impl ChunkStore {
             }
             let size = files.data_bytes();
             let result =
-                files.write(&*self.disk, offset, copy, None).and_then(|_| files.trim(size));
+                files.write(Some(&*self.disk), offset, copy, None).and_then(|_| files.trim(size));
             object.changed();
             result.map(|_| true)
         })

@@ -230,9 +230,10 @@ impl Object {
         if !self.is_due(scope) {
             return Ok(());
         }
-        // Separate handles, so that writers need not wait for the disk behind this lock.
-        let files = self.state.read().files.as_ref().map(BlockFiles::handles);
-        self.in_turn(|| match files {
+        // Separate handles, so that writers need not wait for the disk behind this lock. They are taken in the turn,
+        // because files are replaced in it.
+        let files = || self.state.read().files.as_ref().map(BlockFiles::handles);
+        self.in_turn(|| match files() {
             // The previous sync may have covered these changes.
             Some(files) if self.is_due(scope) => self.sync_files(disk, scope, &files),
             Some(_) => Ok(()),

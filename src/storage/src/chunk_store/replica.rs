@@ -93,6 +93,7 @@ impl ChunkStore {
                 if state.purged {
                     return Err(ChunkError::Purged);
                 }
+                self.moves.cancel(&*self.disk, id)?;
                 self.make_folder(id)?;
                 self.index.insert(id);
                 *state = ObjectState::default();

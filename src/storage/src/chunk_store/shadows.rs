@@ -10,12 +10,12 @@ use std::ops::{Range, RangeBounds};
 use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::shadows::Shadow;
-use ministry_types::{ObjectId, TruncateMark, mutant};
+use ministry_types::{ObjectId, SpaceChange, TruncateMark, mutant};
 use parking_lot::RwLockReadGuard;
 
 use super::checksums::BLOCK;
 use super::object::{Object, ObjectState, folder_path, sync_folder};
-use super::{ChunkError, ChunkStore, ReadOut, Sender};
+use super::{ChunkError, ChunkStore, REGION_BYTES, ReadOut, Room, Sender};
 
 impl ChunkStore {
     /// As [`ChunkStore::truncate`], without a sync.
@@ -77,6 +77,51 @@ impl ChunkStore {
         data: &[u8],
         marks: &[TruncateMark],
     ) -> Result<(), ChunkError> {
+        self.save_in(id, offset, data, marks, Room::AboveReserve)
+    }
+
+    /// As [`ChunkStore::save`], for blocks whose space is freed next. They may use a quarter of the reserve.
+    pub fn save_to_free(
+        &self,
+        id: ObjectId,
+        offset: u64,
+        data: &[u8],
+        marks: &[TruncateMark],
+    ) -> Result<(), ChunkError> {
+        match self.save(id, offset, data, marks) {
+            Err(ChunkError::NoSpace) => {}
+            saved => return saved,
+        }
+        let (_only_one, usage) = (self.borrowing.lock(), self.usage()?);
+        if usage.available < usage.reserve() / 4 * 3 + data.len() as u64 {
+            return Err(ChunkError::NoSpace);
+        }
+        self.save_in(id, offset, data, marks, Room::Granted)
+    }
+
+    /// Makes holes of a range of any length.
+    pub fn free(
+        &self,
+        id: ObjectId,
+        mut bytes: Range<u64>,
+        marks: &[TruncateMark],
+    ) -> Result<(), ChunkError> {
+        self.fence(id, marks)?;
+        while let Some(start) = self.next_data(id, bytes.start)?.filter(|at| *at < bytes.end) {
+            bytes.start = bytes.end.min(start + REGION_BYTES);
+            self.change_space(id, start..bytes.start, SpaceChange::Punch, marks)?;
+        }
+        Ok(())
+    }
+
+    fn save_in(
+        &self,
+        id: ObjectId,
+        offset: u64,
+        data: &[u8],
+        marks: &[TruncateMark],
+        room: Room,
+    ) -> Result<(), ChunkError> {
         let count = data.len() / BLOCK_BYTES;
         let lacking = self.watched(|| {
             let object = self.objects.get(id);
@@ -88,7 +133,8 @@ impl ChunkStore {
         for run in lacking.chunk_by(|one, next| one == next) {
             let end = start + run.len() * BLOCK_BYTES;
             if run[0] || mutant!("block-is-saved-twice") {
-                self.write(id, offset + start as u64, &data[start..end], None, marks)?;
+                let (offset, part) = (offset + start as u64, &data[start..end]);
+                self.write_from(id, offset, part, None, Sender::Knows(marks), room)?;
             }
             start = end;
         }

@@ -106,11 +106,21 @@ pub fn fault(stage: &mut Stage<'_>) -> Option<()> {
 
 /// All nodes lose power right after all mounts have synced.
 pub fn blackout(stage: &mut Stage<'_>) -> Option<()> {
+    blackout_during(stage, 0, |_| Some(()))
+}
+
+/// The same so many milliseconds after the begin of a call, which writes no data.
+pub fn blackout_during(
+    stage: &mut Stage<'_>,
+    delay: u64,
+    call: impl FnOnce(&mut Stage<'_>) -> Option<()>,
+) -> Option<()> {
     mirror::end(stage)?;
     await_calm(stage)?;
     stage.sync(|_| true)?;
-    inject(stage, Fault::Blackout(300), 0)?;
-    stage.pass(1)
+    inject(stage, Fault::Blackout(300), delay)?;
+    let called = call(stage);
+    stage.pass(delay + 1).and(called)
 }
 
 /// The files of one node are harmed, and the actions go on. Harm that no read can notice is left to the scenario `bad-node`.

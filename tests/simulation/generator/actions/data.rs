@@ -213,8 +213,12 @@ pub fn truncate(stage: &mut Stage<'_>) -> Option<()> {
 }
 
 fn resize(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
+    let size = draw_offset(stage, file.inode);
+    resize_to(stage, file, size)
+}
+
+pub fn resize_to(stage: &mut Stage<'_>, file: OpenFile, size: usize) -> Option<()> {
     let OpenFile { who, inode, handle, .. } = file;
-    let size = draw_offset(stage, inode);
     let verdict = growing(stage, who, inode, size)?;
     let set = SetAttributes { size: Some(size as u64), size_by_handle: true, ..Default::default() };
     stage.change(who, (inode, size), verdict, |client, me| async move {

@@ -5,9 +5,10 @@ use std::rc::Rc;
 
 use ministry_client::{OpenFlags, Snapshot};
 use ministry_mirror::{ClusterTree, Restore, SnapshotTree, Tally};
+use ministry_types::limits::YOUNG_FILE_BYTES_MAX;
 use ministry_types::{FsError, InodeId};
 
-use super::names;
+use super::{cluster, data, names};
 use crate::generator::model::{Model, Verdict};
 use crate::generator::stage::{Actor, Stage};
 use crate::generator::survey::{self, Survey};
@@ -52,6 +53,54 @@ pub fn take(stage: &mut Stage<'_>) -> Option<()> {
         is_settled: stage.detached.is_empty(),
     });
     Some(())
+}
+
+/// Cuts a file on the storage nodes right after a snapshot, beside a bad node or a loss of power.
+pub fn cut(stage: &mut Stage<'_>) -> Option<()> {
+    let file = data::draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    while stage.model[file.inode].content.len() <= YOUNG_FILE_BYTES_MAX {
+        data::write_to(stage, file.clone())?;
+    }
+    take(stage)?;
+    let within = stage.below(stage.model[file.inode].content.len());
+    let (size, delay) = (stage.one_of([0, 0, within]), stage.below(60) as u64);
+    if stage.one_in(2) {
+        let _if_it_finds_a_harm = cluster::bad_node(stage);
+    }
+    if stage.is_harmed {
+        data::resize_to(stage, file, size)?;
+    } else {
+        cluster::blackout_during(stage, delay, |stage| data::resize_to(stage, file, size))?;
+    }
+    let taken = stage.snapshots.last()?.clone();
+    verify(stage, Actor::OPERATOR, &taken)
+}
+
+/// A reader holds a snapshot, and may never release it. That does not keep an operator from deleting it.
+pub fn hold(stage: &mut Stage<'_>) -> Option<()> {
+    let (row, holder) = (draw(stage)?.row, 1 + stage.below(1 << 30) as u64);
+    let holds = |stage: &mut Stage<'_>| {
+        let mut retention =
+            stage.operate(|operator| async move { operator.retention(None).await })?;
+        retention.trash_bounds.clear();
+        Some(retention)
+    };
+    let (before, held) = (holds(stage)?, row.clone());
+    stage.must(
+        Actor::OPERATOR,
+        |client, _| async move { client.view_of(held).hold(holder).await },
+    )?;
+    let during = holds(stage)?;
+    stage.require(during != before, "a hold is not recorded")?;
+    if stage.one_in(2) {
+        return Some(());
+    }
+    stage.must(
+        Actor::OPERATOR,
+        |client, _| async move { client.view_of(row).release(holder).await },
+    )?;
+    let after = holds(stage)?;
+    stage.same("the holds after a release", after, before)
 }
 
 fn draw(stage: &mut Stage<'_>) -> Option<Taken> {

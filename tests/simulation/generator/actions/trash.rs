@@ -111,7 +111,7 @@ pub fn evict(stage: &mut Stage<'_>) -> Option<()> {
     let bound = |stage: &mut Stage<'_>, bytes| {
         let change = RetentionChange::BoundTrash(VolumeId(root), bytes);
         trace::note(format_args!("{}: {change:?}", stage.action));
-        stage.operate(|operator| async move { operator.change_retention(change).await })
+        stage.operate(|operator| async move { drop(operator.retention(Some(change)).await) })
     };
     bound(stage, Some(0))?;
     stage.eventually(|stage| {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_storage::{ChunkError, ChunkStore, Searched};
 use ministry_types::government::ClusterMap;
+use ministry_types::shadows::Shadow;
 use ministry_types::{ObjectId, TruncateMark};
 use ministry_wire::data::{DataError, DataOutcome, DataRequest, Extent, SnapshotAction};
 
@@ -23,25 +24,52 @@ impl Local {
         payload: Bytes,
     ) -> Result<DataOutcome, DataError> {
         let (object, marks) = (request.object(), request.truncates.clone());
-        let permits =
-            if matches!(action, SnapshotAction::Discard(_)) { &self.syncs } else { &self.work };
+        let syncs =
+            matches!(action, SnapshotAction::Discard(_) | SnapshotAction::PrepareMove { .. });
+        let permits = if syncs { &self.syncs } else { &self.work };
         let order = Proof::of_order(request);
         let change = move |store: &ChunkStore| match action {
             SnapshotAction::Fence { .. } => store.fence(object, &marks),
-            SnapshotAction::Save(extents) if !Extent::are_intact(&extents, &payload) => {
+            SnapshotAction::Save(extents) | SnapshotAction::SaveToFree(extents)
+                if !Extent::are_intact(&extents, &payload) =>
+            {
                 Err(ChunkError::ChecksumMismatch)
             }
             SnapshotAction::Save(extents) => Extent::split(&extents, &payload)
                 .try_for_each(|(extent, data)| store.save(object, extent.offset, data, &marks)),
+            SnapshotAction::SaveToFree(extents) => Extent::split(&extents, &payload)
+                .try_for_each(|(of, data)| store.save_to_free(object, of.offset, data, &marks)),
+            SnapshotAction::PrepareMove { cut } => store.prepare_move(object, &marks, cut),
+            SnapshotAction::Free(bytes) => store.free(object, bytes, &marks),
             SnapshotAction::Discard(shadow) => destruction::discard_shadow(store, order, shadow),
             SnapshotAction::Read { .. }
             | SnapshotAction::Seek { .. }
             | SnapshotAction::Prune { .. }
+            | SnapshotAction::Fingerprint(_)
             | SnapshotAction::Measure { .. } => {
                 unreachable!("the master carries these out in other requests")
             }
         };
         self.run(permits, Some(object.inode), change).await.map(|()| DataOutcome::Done)
+    }
+
+    /// See [`ChunkStore::allows_moves`].
+    pub fn allows_moves(&self) -> bool {
+        self.store.allows_moves()
+    }
+
+    /// Answers [`SnapshotAction::Fingerprint`].
+    pub async fn fingerprint(
+        &self,
+        object: ObjectId,
+        shadow: Shadow,
+    ) -> Result<DataOutcome, DataError> {
+        let hash = move |store: &ChunkStore| match store.fingerprint(object, shadow) {
+            Err(ChunkError::Damaged { .. }) => Ok(None),
+            hash => hash,
+        };
+        let hash = self.run(&self.work, Some(object.inode), hash).await?;
+        Ok(hash.map_or(DataOutcome::Done, DataOutcome::Measured))
     }
 
     /// Returns the truncate sequence of an object, and where data may begin next from an offset on.

@@ -5,9 +5,10 @@
 //! # Invariants
 //!
 //! A live block changes only when its old bytes are durable at all in-sync members. A saved block never changes. Locks are
-//! taken on the live object first, and then on one shadow.
+//! taken on the live object first, then on its cuts, and then on one shadow.
 
 mod blocks;
+mod cuts;
 mod pruning;
 mod reading;
 mod saved;

@@ -2,7 +2,7 @@
 //! blocks that it lacks. No live data is written.
 //!
 //! The master reads both shadows from its own disk, and all other copies of the first one are then removed. So the in-sync
-//! members vote on each part before it is merged.
+//! members vote on each part before it is merged. A merged part is freed at once, so that a full disk does not stop this.
 
 use std::ops::Range;
 
@@ -13,8 +13,7 @@ use ministry_types::{ObjectId, mutant};
 use ministry_wire::data::{DataError, DataOutcome};
 
 use super::blocks::{BLOCK, runs};
-use super::saved::Coverage;
-use super::saving::{Saver, take_batch};
+use super::saving::{Saver, Saving, take_batch};
 use crate::disk::proof::Proof;
 use crate::recovery::{agreement, destruction};
 use crate::replication::range_locks::Claim;
@@ -78,7 +77,14 @@ impl Saver<'_> {
             self.agree(self.blocks.request.object().shadow(heir.slot), first.start..last.end)
                 .await?;
         }
-        self.copy(source, heir, &batch, Coverage::Data).await?;
+        let frees = self.blocks.local().allows_moves();
+        let saving = if frees { Saving::ToFree } else { Saving::Data };
+        let has_copied = self.copy(source, heir, &batch, saving).await?;
+        if let Some(end) = next.filter(|_| frees && has_copied) {
+            let _place = self.lock(source, Claim::of_region(offset..end)).await?;
+            let action = destruction::free_merged(proof, offset..end);
+            self.change(source, &[shadow.own_mark()], action, Bytes::new()).await?;
+        }
         Ok(next.map_or(Merged::All(proof), Merged::Until))
     }
 

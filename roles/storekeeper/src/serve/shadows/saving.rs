@@ -10,7 +10,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::future::try_join;
 use ministry_storage::chunk_store::{Placeholder, REGION_BYTES, is_zero};
-use ministry_types::layout::cut_due;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::regions::join_ranges;
 use ministry_types::shadows::Shadow;
@@ -27,6 +26,16 @@ use crate::serve::changes::change_all;
 
 /// A write that continues so many saved bytes counts as sequential, and saves ahead.
 const SEQUENTIAL_BYTES: u64 = 64 << 10;
+
+/// Which blocks are copied into a shadow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Saving {
+    All,
+    /// All but the zeros.
+    Data,
+    /// The same, and their source is freed next.
+    ToFree,
+}
 
 /// Changes shadows for a request that has its turn at the live object.
 pub struct Saver<'a> {
@@ -51,13 +60,20 @@ impl Saver<'_> {
         match (action, ranges.first()) {
             (_, None) | (DataAction::Space { change: SpaceChange::Allocate, .. }, _) => Ok(()),
             (DataAction::Space { .. }, _) if mutant!("punch-saves-nothing") => Ok(()),
-            (DataAction::Space { .. }, Some(bytes)) => self.save_data(shadow, bytes.clone()).await,
+            (DataAction::Space { change, .. }, Some(bytes)) => {
+                // Only on short disks, because a reader can see the first holes before the request is repeated.
+                let frees_early = *change == SpaceChange::Punch
+                    && self.blocks.local().allows_moves()
+                    && self.is_short_of_space().await;
+                let early = frees_early.then_some(&marks[..]);
+                self.save_data(shadow, bytes.clone(), early).await
+            }
             _ => self.save_all(shadow, ranges).await,
         }
     }
 
     /// Returns the sequence of the live object. Fails if the request lacks a mark, because it would save into an old shadow.
-    async fn live_sequence(&self) -> Result<u64, DataError> {
+    pub(super) async fn live_sequence(&self) -> Result<u64, DataError> {
         let request = self.blocks.request;
         let (current, _) = self.blocks.position(request.object(), 0).await?;
         match request.truncates.last() {
@@ -68,74 +84,48 @@ impl Saver<'_> {
         }
     }
 
-    /// Saves what the due truncations remove, each into the shadow of its time.
-    async fn save_tails(&self) -> Result<(), DataError> {
-        let (marks, current, mut count) =
-            (&self.blocks.request.truncates, self.live_sequence().await?, 0);
-        for period in marks.chunk_by(|_, next| next.shadow().is_none()) {
-            count += period.len();
-            let Some(cut) = cut_due(current, period).filter(|cut| cut.shadow().is_none()) else {
-                continue;
-            };
-            if let Some(shadow) =
-                period[0].shadow().filter(|of| cut.size < of.end && !mutant!("cut-saves-nothing"))
-            {
-                self.save_data(shadow, cut.size..shadow.end).await?;
-            }
-            if count < marks.len() && !mutant!("cuts-merge-across-a-shadow-mark") {
-                // Durably: if it were due again after a loss of power, later data would be saved for an earlier time.
-                self.truncate(&marks[..count]).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn truncate(&self, marks: &[TruncateMark]) -> Result<(), DataError> {
-        let (DataAction::Write { chunk, chunk_bytes, .. }
-        | DataAction::WriteList { chunk, chunk_bytes, .. }
-        | DataAction::Space { chunk, chunk_bytes, .. }
-        | DataAction::Truncate { chunk, chunk_bytes }
-        | DataAction::Snapshot(SnapshotAction::Fence { chunk, chunk_bytes })) =
-            self.blocks.request.action
-        else {
-            return Ok(());
-        };
-        let action = DataAction::Truncate { chunk, chunk_bytes };
-        match self.change(self.blocks.request.object(), marks, action, Bytes::new()).await {
-            // That does not hold for the request, whose later cuts may still need saving.
-            Err(DataError::StaleTruncate { .. }) => {
-                Err(DataError::Waiting("the master has caught up with a truncation".to_owned()))
-            }
-            done => done,
-        }
-    }
-
     fn key(&self, shadow: Shadow, coverage: Coverage) -> Key {
         (self.blocks.request.object(), shadow.sequence, self.blocks.since, coverage)
     }
 
-    /// Saves the blocks of a range that are not zeros.
-    async fn save_data(&self, shadow: Shadow, bytes: Range<u64>) -> Result<(), DataError> {
+    async fn is_short_of_space(&self) -> bool {
+        self.shares.iter().any(Share::is_full) || self.blocks.local().is_filling_up().await
+    }
+
+    /// Saves the blocks of a range that are not zeros. With `freeing`, each region but the last is then freed under these
+    /// marks, so that only one is stored twice.
+    pub(super) async fn save_data(
+        &self,
+        shadow: Shadow,
+        bytes: Range<u64>,
+        freeing: Option<&[TruncateMark]>,
+    ) -> Result<(), DataError> {
         let (key, live) = (self.key(shadow, Coverage::Data), self.blocks.request.object());
         let Range { start: mut at, end } = whole(bytes.start..bytes.end.min(shadow.end));
         self.live_sequence().await?;
+        let (mut copied, began) = (None::<Range<u64>>, self.saved.around(key, at).end);
         loop {
             at = self.saved.around(key, at).end;
             let Some(start) = self.next_data(at..end).await? else { return Ok(()) };
+            if let Some((marks, step)) = freeing.zip(copied.take()) {
+                let step = step.start.max(bytes.start).next_multiple_of(BLOCK)..step.end;
+                self.free(marks, step).await?;
+            }
+            if at > began && Instant::now() >= self.until {
+                let text = "the old data is being saved for a snapshot";
+                return Err(DataError::Waiting(text.to_owned()));
+            }
             let step = start..end.min(start + REGION_BYTES);
-            self.copy(live, shadow, std::slice::from_ref(&step), Coverage::Data).await?;
+            let purpose = if freeing.is_some() { Saving::ToFree } else { Saving::Data };
+            let has_copied = self.copy(live, shadow, std::slice::from_ref(&step), purpose).await?;
             self.saved.add(key, at..step.end);
             at = step.end;
-            if at < end && Instant::now() >= self.until {
-                return Err(DataError::Waiting(
-                    "the old data is being saved for a snapshot".to_owned(),
-                ));
-            }
+            copied = has_copied.then_some(step);
         }
     }
 
     /// Returns the first of these bytes at which any in-sync member may have live data.
-    async fn next_data(&self, bytes: Range<u64>) -> Result<Option<u64>, DataError> {
+    pub(super) async fn next_data(&self, bytes: Range<u64>) -> Result<Option<u64>, DataError> {
         let Blocks { recovery, since, request } = self.blocks;
         if bytes.is_empty() {
             return Ok(None);
@@ -170,13 +160,14 @@ impl Saver<'_> {
         join_ranges(&mut ranges);
         while !ranges.is_empty() {
             let batch = take_batch(&mut ranges);
-            self.copy(live, shadow, &batch, Coverage::All).await?;
+            self.copy(live, shadow, &batch, Saving::All).await?;
             batch.into_iter().for_each(|bytes| self.saved.add(key, bytes));
         }
         Ok(())
     }
 
-    /// Gives a shadow the blocks of another object that it lacks. The ranges ascend, and fit one frame.
+    /// Gives a shadow the blocks of another object that it lacks, and returns whether there were any. The ranges ascend, and
+    /// fit one frame.
     ///
     /// No request changes a live block that is not saved. So the lock on the shadow also covers those beyond this request.
     pub(super) async fn copy(
@@ -184,9 +175,9 @@ impl Saver<'_> {
         source: ObjectId,
         shadow: Shadow,
         ranges: &[Range<u64>],
-        coverage: Coverage,
-    ) -> Result<(), DataError> {
-        let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(()) };
+        saving: Saving,
+    ) -> Result<bool, DataError> {
+        let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(false) };
         let Blocks { recovery, since, request } = self.blocks;
         let target = request.object().shadow(shadow.slot);
         let _place = self.lock(target, Claim::of_region(first.start..last.end)).await?;
@@ -210,7 +201,7 @@ impl Saver<'_> {
         for lacking in unsaved {
             let mut data = self.blocks.read_undisputed(source, lacking.clone(), &[]).await?;
             for (number, block) in (lacking.start / BLOCK..).zip(data.chunks_mut(BLOCK_BYTES)) {
-                if coverage == Coverage::All && is_zero(block) {
+                if saving == Saving::All && is_zero(block) {
                     Placeholder::Zeros.fill(source.inode, number, block);
                 }
             }
@@ -222,11 +213,14 @@ impl Saver<'_> {
             }
         }
         if extents.is_empty() {
-            return Ok(());
+            return Ok(false);
         }
         metrics::counter!("ministry_storekeeper_saved_bytes_total").increment(payload.len() as u64);
-        let action = DataAction::Snapshot(SnapshotAction::Save(extents));
-        self.change(target, &[shadow.own_mark()], action, payload.into()).await
+        let action = DataAction::Snapshot(match saving {
+            Saving::All | Saving::Data => SnapshotAction::Save(extents),
+            Saving::ToFree => SnapshotAction::SaveToFree(extents),
+        });
+        self.change(target, &[shadow.own_mark()], action, payload.into()).await.map(|()| true)
     }
 
     /// Waits for the turn at a shadow. Fails if this master may have blocks there that other members lack.
@@ -238,6 +232,47 @@ impl Saver<'_> {
             return Err(DataError::Waiting("not all members have the saved blocks yet".to_owned()));
         }
         Ok(place)
+    }
+
+    /// Frees saved blocks of the live object.
+    async fn free(&self, marks: &[TruncateMark], bytes: Range<u64>) -> Result<(), DataError> {
+        // Durably, because a reader with earlier marks would see the holes.
+        if Some(self.live_sequence().await?) < marks.last().map(|mark| mark.sequence) {
+            self.truncate(marks).await?;
+        }
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.change_live(marks, DataAction::Snapshot(SnapshotAction::Free(bytes))).await
+    }
+
+    /// Applies the first marks of the request durably.
+    pub(super) async fn truncate(&self, marks: &[TruncateMark]) -> Result<(), DataError> {
+        let (DataAction::Write { chunk, chunk_bytes, .. }
+        | DataAction::WriteList { chunk, chunk_bytes, .. }
+        | DataAction::Space { chunk, chunk_bytes, .. }
+        | DataAction::Truncate { chunk, chunk_bytes }
+        | DataAction::Snapshot(SnapshotAction::Fence { chunk, chunk_bytes })) =
+            self.blocks.request.action
+        else {
+            return Ok(());
+        };
+        self.change_live(marks, DataAction::Truncate { chunk, chunk_bytes }).await
+    }
+
+    /// Changes the live object at all members, under the first marks of the request.
+    pub(super) async fn change_live(
+        &self,
+        marks: &[TruncateMark],
+        action: DataAction,
+    ) -> Result<(), DataError> {
+        match self.change(self.blocks.request.object(), marks, action, Bytes::new()).await {
+            // That does not hold for the request, whose later cuts may still need saving.
+            Err(DataError::StaleTruncate { .. }) => {
+                Err(DataError::Waiting("the master has caught up with a truncation".to_owned()))
+            }
+            done => done,
+        }
     }
 
     /// Makes a change at all members.

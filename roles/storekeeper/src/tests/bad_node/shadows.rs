@@ -1,8 +1,10 @@
 //! Snapshots of one file, with a test in the place of its minister.
 
+mod cuts;
+
 use ministry_transport::Subject;
 use ministry_transport::data_stream::router::{DataFailure, DataQuestion};
-use ministry_types::shadows::Shadow;
+use ministry_types::shadows::{NOTICE_SIZE, Shadow};
 use ministry_wire::data::{DataAction, DataOutcome, SnapshotAction};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -54,6 +56,12 @@ impl Bench {
         self.bytes[size..].fill(0);
     }
 
+    /// As a minister does it from feature level 4 on.
+    fn cut_with_notice(&mut self, size: usize) {
+        self.marks.push(mark(self.next_sequence(), NOTICE_SIZE));
+        self.cut(size);
+    }
+
     async fn confirm(&mut self) {
         self.send(&self.marks, DataAction::Truncate { chunk: 0, chunk_bytes: CHUNK }).await;
         let kept = [Shadow::current(&self.marks).map(Shadow::mark), self.marks.last().copied()];
@@ -89,7 +97,7 @@ impl Bench {
 
 #[tokio::test(start_paused = true)]
 async fn snapshots_keep_their_bytes_through_changes_pruning_and_faults() {
-    for seed in 0..6 {
+    for seed in 0..9 {
         let (mut bench, mut all, mut rng) =
             (Bench::new().await, Vec::<Taken>::new(), SmallRng::seed_from_u64(seed));
         for step in 0..60 {
@@ -106,7 +114,8 @@ async fn snapshots_keep_their_bytes_through_changes_pruning_and_faults() {
             match action {
                 _ if bench.marks.len() > 6 => bench.confirm().await,
                 0..4 => all.extend(slot.map(|slot| bench.take(slot))),
-                4..7 => bench.cut(offset),
+                4..7 if seed < 6 => bench.cut(offset),
+                4..7 => bench.cut_with_notice(if action == 4 { offset } else { 0 }),
                 7..9 => bench.assert_read().await,
                 9..11 => {
                     bench.bytes[offset..][..data.len()].fill(0);

@@ -17,6 +17,9 @@ use super::walk::{CHANGES_AT_ONCE, DIRECTORIES_AT_ONCE, Directory, Removed, Vers
 use super::work_files::{Journal, blocks_git, database_of};
 use crate::cluster::deadline::timed;
 
+/// The permissions to change and to search a directory, as in access(2).
+const CHANGE_AND_SEARCH: u32 = 3;
+
 /// What becomes of a removed journal of SQLite.
 enum Verdict {
     Spent,
@@ -279,6 +282,27 @@ impl Walk<'_> {
         })
     }
 
+    /// Fails as a minister would for a name in use, and for a lack of permission.
+    async fn check_restore(&self, removed: &Removed, parent: InodeId) -> Result<(), FsError> {
+        let (Walk { client, caller, .. }, Removed { id, record, .. }) = (self, removed);
+        for directory in [parent, id.directory] {
+            match client.access(caller, directory, CHANGE_AND_SEARCH).await {
+                Err(FsError::NotFound | FsError::Stale) => {}
+                allowed => allowed?,
+            }
+        }
+        if self.lookup(parent, &record.name).await?.is_some() {
+            return Err(FsError::Exists);
+        }
+        let ids = client.core.metadata.sessions.ministries.grant().ids;
+        let acting = ids.caller(caller).into_owned();
+        if acting.is_root() || (acting.uid, parent) == (record.uid, id.directory) {
+            return Ok(());
+        }
+        let owner = self.attributes(id.inode).await?.ok_or(FsError::NotFound)?.uid;
+        (owner == ids.local_uid(acting.uid)).then_some(()).ok_or(FsError::NotPermitted)
+    }
+
     /// Returns whether the name is restored.
     async fn restore(
         &self,
@@ -289,7 +313,9 @@ impl Walk<'_> {
         let (id, name) = (removed.id, removed.record.name.clone());
         let restored = async {
             if let Some(rehearsal) = &self.rehearsal {
-                return Box::pin(rehearsal.restore(self, removed, parent)).await;
+                Box::pin(self.check_restore(removed, parent)).await?;
+                rehearsal.add(parent, name.clone(), id.inode, removed.record.kind);
+                return Ok(());
             }
             let has_bytes = removed.record.kind == FileKind::Regular;
             let usage = Usage::new(if has_bytes { removed.size } else { 0 }, 1);

@@ -229,7 +229,9 @@ impl<'a> Walk<'a> {
 
     /// Returns the existing directories in a directory.
     pub async fn subdirectories(&self, of: &Directory) -> Result<Vec<Directory>, FsError> {
-        let mut found = self.rehearsal.as_ref().map_or(Vec::new(), |planned| planned.leave(of));
+        let planned = self.rehearsal.iter().flat_map(|planned| planned.leave(of.inode));
+        let mut found =
+            Vec::from_iter(planned.map(|(name, inode)| Directory::at(inode, &of.path_of(&name))));
         let mut after = Some(0);
         let (inode, entries_max, access) =
             (of.inode, LISTING_ENTRIES_MAX as u32, AccessTimes::Never);

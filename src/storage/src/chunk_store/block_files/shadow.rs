@@ -62,7 +62,7 @@ impl BlockFiles {
     /// As [`BlockFiles::write`], for whole blocks of a shadow.
     pub(super) fn write_shadow(
         &mut self,
-        disk: &dyn Disk,
+        disk: Option<&dyn Disk>,
         (inode, mut offset): (InodeId, u64),
         mut data: &[u8],
         given: Option<&[u32]>,

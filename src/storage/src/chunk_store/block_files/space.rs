@@ -108,7 +108,7 @@ impl BlockFiles {
             return Ok(());
         }
         let zeros = vec![0; (bytes.end - bytes.start) as usize];
-        self.write(disk, bytes.start, &zeros, None).map(drop)
+        self.write(Some(disk), bytes.start, &zeros, None).map(drop)
     }
 
     fn punch_blocks(&mut self, blocks: Range<u64>) -> Result<(), ChunkError> {

@@ -1,0 +1,287 @@
+//! Turns a live object into a shadow by renaming its files, when it is cut to zero.
+//!
+//! The master first *prepares* the move at all in-sync members, which changes nothing that can be read. Whatever then gives
+//! the object the sequence of the cut also makes the move: a request, a takeover or a comparison. An empty file in the folder
+//! `moves` names each prepared move.
+//!
+//! # Invariants
+//!
+//! The new checksum file of the live object is durable under another name before the first rename, and gets its own name
+//! last. While it exists, a start completes the move. A shadow with data is never replaced.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ministry_types::format::FeatureLevel;
+use ministry_types::shadows::Shadow;
+use ministry_types::{InodeId, ObjectId, ShardId, TruncateMark};
+use parking_lot::Mutex;
+
+use super::checksums::{BLOCK, HEADER_BYTES, Header, owner_stamp};
+use super::object::{Object, ObjectState, Scope, folder_path, object_path, sync_folder};
+use super::{ChunkError, ChunkStore, Sender};
+use crate::disk::Disk;
+
+const FOLDER: &str = "moves";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Move {
+    live: ObjectId,
+    slot: u16,
+    /// The sequence of the shadow.
+    shadow: u64,
+    /// The sequence of the cut.
+    cut: u64,
+}
+
+/// The prepared moves of a store.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    prepared: Mutex<BTreeMap<ObjectId, Move>>,
+    is_allowed: AtomicBool,
+}
+
+impl Move {
+    fn record(self) -> String {
+        let Move { live: ObjectId { inode, shard }, slot, shadow, cut } = self;
+        format!("{FOLDER}/{:016x}.{:04x}.{slot:x}.{shadow:x}.{cut:x}", inode.0, shard.0)
+    }
+
+    fn parse(name: &str) -> Option<Move> {
+        let parts = name.split('.').map(|part| u64::from_str_radix(part, 16).ok());
+        let [inode, shard, slot, shadow, cut] = parts.collect::<Option<Vec<_>>>()?[..] else {
+            return None;
+        };
+        let live = ObjectId { inode: InodeId(inode), shard: ShardId(shard.try_into().ok()?) };
+        Some(Move { live, slot: slot.try_into().ok()?, shadow, cut })
+    }
+
+    fn next_sums(self) -> String {
+        format!("{}.sum.next", object_path(self.live))
+    }
+
+    /// Makes the move irrevocable. The live object will be empty, and have this sequence.
+    fn commit(self, disk: &dyn Disk, sequence: u64) -> Result<(), ChunkError> {
+        write_header(disk, &self.next_sums(), self.live, sequence)?;
+        sync_folder(disk, &folder_path(self.live.inode))
+    }
+
+    /// Makes the renames that are left.
+    fn complete(self, disk: &dyn Disk) -> Result<(), ChunkError> {
+        let (shadow, folder) = (self.live.shadow(self.slot), folder_path(self.live.inode));
+        let [data, sums] = ["data", "sum"].map(|end| format!("{}.{end}", object_path(self.live)));
+        let [saved_data, saved_sums] =
+            ["data", "sum"].map(|end| format!("{}.{end}", object_path(shadow)));
+        let exists = |path| disk.exists(path).map_err(ChunkError::from_io("check for", path));
+        let rename = |from, to| disk.rename(from, to).map_err(ChunkError::from_io("rename", from));
+        if !exists(&saved_data)? && exists(&data)? {
+            rename(&data, &saved_data)?;
+        }
+        if !exists(&saved_sums)? && exists(&sums)? {
+            write_header(disk, &sums, shadow, self.shadow)?;
+            rename(&sums, &saved_sums)?;
+        }
+        sync_folder(disk, &folder)?;
+        disk.open(&data, true).map_err(ChunkError::from_io("create", &data))?;
+        let next = self.next_sums();
+        rename(&next, &sums)?;
+        sync_folder(disk, &folder)
+    }
+
+    /// Completes the move if it was interrupted. Returns whether it still waits for its cut.
+    fn recover(self, disk: &dyn Disk) -> Result<bool, ChunkError> {
+        match read_sequence(disk, &self.next_sums(), self.live)? {
+            // It is committed again, because a sync of the last process may have failed.
+            Some(sequence) => self.commit(disk, sequence).and_then(|()| self.complete(disk))?,
+            None => remove(disk, &self.next_sums())?,
+        }
+        let sums = format!("{}.sum", object_path(self.live));
+        Ok(read_sequence(disk, &sums, self.live)?.is_some_and(|sequence| sequence < self.cut))
+    }
+}
+
+/// Gives a checksum file a header durably, and creates it if necessary.
+fn write_header(
+    disk: &dyn Disk,
+    path: &str,
+    owner: ObjectId,
+    truncate_sequence: u64,
+) -> Result<(), ChunkError> {
+    let file = disk.open(path, true).map_err(ChunkError::from_io("open", path))?;
+    let file = file.ok_or_else(|| ChunkError::Io(format!("cannot create {path}")))?;
+    let header = Header { truncate_sequence }.encode();
+    let written = file.write_at(&[&header[..], &owner_stamp(&object_path(owner))].concat(), 0);
+    written.map_err(|failure| ChunkError::io("write", path, &failure.error))?;
+    file.sync().map_err(|error| ChunkError::sync(path, &error))
+}
+
+/// Returns the sequence in a checksum file, if that exists and has a header.
+fn read_sequence(disk: &dyn Disk, path: &str, owner: ObjectId) -> Result<Option<u64>, ChunkError> {
+    let Some(file) = disk.open(path, false).map_err(ChunkError::from_io("open", path))? else {
+        return Ok(None);
+    };
+    let mut bytes = Vec::new();
+    file.read_into(&mut bytes, 0, HEADER_BYTES as usize)
+        .map_err(ChunkError::from_io("read", path))?;
+    Ok(Header::read(&bytes, &object_path(owner)).ok().map(|header| header.truncate_sequence))
+}
+
+fn remove(disk: &dyn Disk, path: &str) -> Result<(), ChunkError> {
+    disk.remove(path).map(drop).map_err(ChunkError::from_io("remove", path))
+}
+
+impl Moves {
+    /// Call this before any object is opened, which would create the files that an interrupted move has renamed.
+    pub(super) fn open(disk: &dyn Disk) -> Result<Moves, ChunkError> {
+        let names = disk.list(FOLDER).map_err(ChunkError::from_io("list", FOLDER))?;
+        let moves = Moves::default();
+        for one in names.iter().filter_map(|name| Move::parse(name)) {
+            match one.recover(disk) {
+                Ok(true) => drop(moves.prepared.lock().insert(one.live, one)),
+                Ok(false) => remove(disk, &one.record())?,
+                // The other members have the object.
+                Err(error @ (ChunkError::Device(_) | ChunkError::Io(_))) => {
+                    tracing::error!(object = %one.live, %error, "cannot complete a move");
+                    remove(disk, &one.record())?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(moves)
+    }
+
+    pub(super) fn allow(&self, level: FeatureLevel) {
+        self.is_allowed.fetch_or(level >= FeatureLevel::FREEING_CUTS, Ordering::Relaxed);
+    }
+
+    pub(super) fn has(&self, live: ObjectId) -> bool {
+        self.prepared.lock().contains_key(&live)
+    }
+
+    /// Forgets the move of an object, if it has one. The caller has its lock.
+    pub(super) fn cancel(&self, disk: &dyn Disk, live: ObjectId) -> Result<(), ChunkError> {
+        let cancelled = self.prepared.lock().remove(&live);
+        cancelled.map_or(Ok(()), |one| remove(disk, &one.record()))
+    }
+
+    fn add(&self, disk: &dyn Disk, one: Move) -> Result<(), ChunkError> {
+        if self.prepared.lock().get(&one.live) != Some(&one) {
+            self.cancel(disk, one.live)?;
+        }
+        disk.create_dir(FOLDER).map_err(ChunkError::from_io("create", FOLDER))?;
+        disk.open(&one.record(), true).map_err(ChunkError::from_io("create", FOLDER))?;
+        self.prepared.lock().insert(one.live, one);
+        sync_folder(disk, "")?;
+        sync_folder(disk, FOLDER)
+    }
+}
+
+impl ChunkStore {
+    /// Returns whether the data folder has the feature level for moves. All nodes know their requests then.
+    pub fn allows_moves(&self) -> bool {
+        self.moves.is_allowed.load(Ordering::Relaxed)
+    }
+
+    /// Returns a hash of the checksums of a live object, in which zeros equal holes. `None`: it cannot become this shadow,
+    /// because that has data already, or would get some that no snapshot needs.
+    pub fn fingerprint(&self, id: ObjectId, shadow: Shadow) -> Result<Option<u64>, ChunkError> {
+        self.watched(|| {
+            let target = self.objects.get(id.shadow(shadow.slot));
+            if !self.allows_moves()
+                || !self.is_vacant(&target, &mut target.state.write(), shadow.sequence)?
+            {
+                return Ok(None);
+            }
+            let object = self.objects.get(id);
+            let state = self.settled(&object, Sender::Levels)?;
+            let Some(files) = &state.files else { return Ok(None) };
+            let (hash, end) = files.fingerprint()?;
+            Ok((end <= shadow.end.next_multiple_of(BLOCK)).then_some(hash))
+        })
+    }
+
+    /// Applies the marks, syncs the object, and prepares its move into their shadow for the cut with this sequence.
+    pub fn prepare_move(
+        &self,
+        id: ObjectId,
+        marks: &[TruncateMark],
+        cut: u64,
+    ) -> Result<(), ChunkError> {
+        let shadow = Shadow::current(marks)
+            .ok_or_else(|| ChunkError::Invalid("a move needs a shadow".to_owned()))?;
+        self.watched(|| {
+            self.refuse_purged(id)?;
+            let object = self.objects.get(id);
+            let state = self.settled_to_change(&object, Sender::Knows(marks), false)?;
+            let Some(files) = &state.files else { return Ok(()) };
+            let punched = files.punch_zeros();
+            object.changed();
+            drop(state);
+            punched?;
+            self.timed_sync(&object, Scope::Checksums)?;
+            let _state = object.state.read();
+            self.moves.add(
+                &*self.disk,
+                Move { live: id, slot: shadow.slot, shadow: shadow.sequence, cut },
+            )
+        })
+    }
+
+    /// Makes a prepared move, if the object is about to get the sequence of its cut or a later one. It is empty then, and has
+    /// this sequence. The caller has its turn. After an error that is not fatal, the object still has its data.
+    pub(super) fn move_if_prepared(
+        &self,
+        object: &Object,
+        state: &mut ObjectState,
+        sequence: u64,
+    ) -> Result<(), ChunkError> {
+        let prepared = self.moves.prepared.lock().get(&object.id).copied();
+        let Some(one) = prepared.filter(|one| one.cut <= sequence) else { return Ok(()) };
+        let target = self.objects.get(object.id.shadow(one.slot));
+        target.in_turn(|| {
+            let mut saved = target.state.write();
+            let is_due = |made| (one.shadow..one.cut).contains(&made);
+            let files = state.files.as_ref().filter(|files| files.defect().is_none());
+            let Some(files) = files.filter(|files| is_due(files.truncate_sequence())) else {
+                return Ok(());
+            };
+            if !self.is_vacant(&target, &mut saved, one.shadow)? {
+                return Ok(());
+            }
+            // A repair may have written since the move was prepared.
+            files.punch_zeros()?;
+            files.handles().sync_data()?;
+            files.handles().sync_sums()?;
+            if saved.files.is_some() {
+                self.remove_files(target.id, &mut saved)?;
+                sync_folder(&*self.disk, &folder_path(target.id.inode))?;
+            }
+            if let Err(error) = one.commit(&*self.disk, sequence) {
+                return remove(&*self.disk, &one.next_sums()).and(Err(error));
+            }
+            (*state, *saved) = Default::default();
+            self.index.insert(target.id);
+            one.complete(&*self.disk).map_err(ChunkError::into_fatal)?;
+            metrics::counter!("ministry_storage_moved_objects_total").increment(1);
+            self.load(object, state, false)
+        })?;
+        self.moves.cancel(&*self.disk, object.id)
+    }
+
+    /// Returns whether a slot has no data, and no later shadow.
+    fn is_vacant(
+        &self,
+        target: &Object,
+        state: &mut ObjectState,
+        shadow: u64,
+    ) -> Result<bool, ChunkError> {
+        match self.load(target, state, false) {
+            Err(ChunkError::Damaged { .. } | ChunkError::Expected | ChunkError::Purged) => {
+                return Ok(false);
+            }
+            loaded => loaded?,
+        }
+        let Some(files) = &state.files else { return Ok(true) };
+        Ok(files.defect().is_none() && files.truncate_sequence() <= shadow && !files.has_data()?)
+    }
+}
