@@ -82,6 +82,7 @@ fn an_append_only_directory_gets_no_hidden_copies() {
     needs::root();
     let script = r#"
         mkdir m/d; echo old > m/d/file; ministryctl snapshot create :/ one; echo new > m/d/file; chattr +a m/d
+        ministryctl snapshot create :/ two; is "$(cd m/.snapshots; lsattr -d one/d two/d | tr -d - | xargs)" 'one/d a two/d'
         fails ministryctl snapshot restore :/d/file one 2> said; fails ministryctl edit :/d/file -- cp said 2>> said
         is "$(ls -A m/d)" file; is "$(grep -c append-only said)" 2"#;
     story(&Cluster::light(1), script).ok();

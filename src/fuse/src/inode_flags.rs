@@ -6,6 +6,7 @@ use rustix::ioctl::opcode;
 
 use crate::adapter::Adapter;
 use crate::requester::Requester;
+use crate::snapshot_nodes::Node;
 
 /// `struct fsxattr`: flags, extent size, number of extents, project and others.
 type Extended = [u32; 7];
@@ -36,9 +37,11 @@ impl Adapter {
         let (immutable, append) =
             if matches!(command, GET_FLAGS | SET_FLAGS) { (0x10, 0x20) } else { (0x08, 0x10) };
         let Some((word, rest)) = argument.split_first_chunk() else {
+            let caller = who.caller_without_groups();
             let flags = match self.snapshots.find(inode) {
-                Some(_) => InodeFlags::default(),
-                None => self.client.inode_flags(&who.caller_without_groups(), inode).await?,
+                Some(Node::Directory(_)) => InodeFlags::default(),
+                Some(Node::Object(view, inode)) => view.inode_flags(&caller, inode).await?,
+                None => self.client.inode_flags(&caller, inode).await?,
             };
             return Ok(immutable * u32::from(flags.is_immutable)
                 + append * u32::from(flags.is_append_only));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_namespace::grants::show_xattr;
+use ministry_types::inode_flags::{FLAGS_XATTR, InodeFlags};
 use ministry_types::operations::{AccessTimes, Answer, Query};
 use ministry_types::snapshots::Snapshot;
 use ministry_types::{Attributes, Caller, FsError, InodeId};
@@ -152,6 +153,18 @@ impl SnapshotView {
         match self.query(caller, Query::GetXattr { inode, name: name.to_vec() }).await? {
             Answer::Value(value) => show_xattr(&self.source().ministries.grant().ids, name, value),
             other => Err(unexpected("getxattr", &other)),
+        }
+    }
+
+    /// Returns the flags that `lsattr` shows.
+    pub async fn inode_flags(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+    ) -> Result<InodeFlags, FsError> {
+        match self.getxattr(caller, inode, FLAGS_XATTR).await {
+            Err(FsError::NoAttribute | FsError::NotSupported) => Ok(InodeFlags::default()),
+            letters => Ok(InodeFlags::from_letters(&letters?)),
         }
     }
 
