@@ -56,6 +56,11 @@ impl Usage {
     pub fn available_for_files(&self) -> u64 {
         self.available.saturating_sub(self.reserve())
     }
+
+    /// Returns the bytes that a step may use which frees file data. They include a quarter of the reserve.
+    pub fn available_for_freeing(&self) -> u64 {
+        self.available.saturating_sub(self.reserve() / 4 * 3)
+    }
 }
 
 /// A function that waits for the disk.
@@ -287,8 +292,11 @@ pub fn usage_of(folder: &Path) -> io::Result<Usage> {
         device,
     };
     // A file system without a limit of inodes reports a total of 0.
-    if room.f_favail < (room.f_files / DISK_RESERVE_PART).min(RESERVED_INODES_MAX) {
-        usage.available = usage.available.min(usage.reserve());
+    let reserved_inodes = (room.f_files / DISK_RESERVE_PART).min(RESERVED_INODES_MAX);
+    if room.f_favail < reserved_inodes / 4 * 3 {
+        usage.available -= usage.available_for_freeing();
+    } else if room.f_favail < reserved_inodes {
+        usage.available -= usage.available_for_files();
     }
     Ok(usage)
 }

@@ -183,11 +183,12 @@ impl ChunkStore {
     }
 
     /// Returns a hash of the checksums of a live object, in which zeros equal holes. `None`: it cannot become this shadow,
-    /// because that has data already, or would get some that no snapshot needs.
+    /// because that has data already, or would get some that no snapshot needs. Or there is no room for the new, empty object.
     pub fn fingerprint(&self, id: ObjectId, shadow: Shadow) -> Result<Option<u64>, ChunkError> {
         self.watched(|| {
             let target = self.objects.get(id.shadow(shadow.slot));
             if !self.allows_moves()
+                || self.usage()?.available_for_freeing() < HEADER_BYTES
                 || !self.is_vacant(&target, &mut target.state.write(), shadow.sequence)?
             {
                 return Ok(None);

@@ -89,11 +89,12 @@ impl ChunkStore {
         marks: &[TruncateMark],
     ) -> Result<(), ChunkError> {
         match self.save(id, offset, data, marks) {
-            Err(ChunkError::NoSpace) => {}
+            // A disk that copies on write frees an extent only as a whole, so the reserve would not come back.
+            Err(ChunkError::NoSpace) if !self.disk.copies_on_write() => {}
             saved => return saved,
         }
         let (_only_one, usage) = (self.borrowing.lock(), self.usage()?);
-        if usage.available < usage.reserve() / 4 * 3 + data.len() as u64 {
+        if usage.available_for_freeing() < data.len() as u64 {
             return Err(ChunkError::NoSpace);
         }
         self.save_in(id, offset, data, marks, Room::Granted)

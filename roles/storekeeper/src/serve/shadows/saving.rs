@@ -61,11 +61,8 @@ impl Saver<'_> {
             (_, None) | (DataAction::Space { change: SpaceChange::Allocate, .. }, _) => Ok(()),
             (DataAction::Space { .. }, _) if mutant!("punch-saves-nothing") => Ok(()),
             (DataAction::Space { change, .. }, Some(bytes)) => {
-                // Only on short disks, because a reader can see the first holes before the request is repeated.
-                let frees_early = *change == SpaceChange::Punch
-                    && self.blocks.local().allows_moves()
-                    && self.is_short_of_space().await;
-                let early = frees_early.then_some(&marks[..]);
+                let frees = *change == SpaceChange::Punch && self.blocks.local().allows_moves();
+                let early = frees.then_some(&marks[..]);
                 self.save_data(shadow, bytes.clone(), early).await
             }
             _ => self.save_all(shadow, ranges).await,
@@ -86,10 +83,6 @@ impl Saver<'_> {
 
     fn key(&self, shadow: Shadow, coverage: Coverage) -> Key {
         (self.blocks.request.object(), shadow.sequence, self.blocks.since, coverage)
-    }
-
-    async fn is_short_of_space(&self) -> bool {
-        self.shares.iter().any(Share::is_full) || self.blocks.local().is_filling_up().await
     }
 
     /// Saves the blocks of a range that are not zeros. With `freeing`, each region but the last is then freed under these

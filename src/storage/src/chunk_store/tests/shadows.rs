@@ -1,5 +1,6 @@
 //! The blocks of shadows.
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::shadows::{NOTICE_SIZE, Shadow};
 
 use super::*;
@@ -71,4 +72,27 @@ fn a_prepared_move_replaces_no_saved_block() {
     store.save(OBJECT.shadow(0), 0, &saved, &[shadow.own_mark()]).unwrap();
     store.truncate(OBJECT, &marks).unwrap();
     assert!(store.read_as_is(OBJECT.shadow(0), 0, BLOCK_BYTES).unwrap().data == saved);
+}
+
+#[test]
+fn many_moves_leave_most_of_the_reserve() {
+    let shadow = Shadow { sequence: 2, slot: 0, end: BLOCK };
+    let (disk, marks) = (MemoryDisk::default(), [shadow.mark(), mark(3, NOTICE_SIZE), mark(4, 0)]);
+    let store = open(&disk);
+    store.set_level(FeatureLevel::FREEING_CUTS);
+    for inode in 0..100 {
+        store.write(object(inode), 0, &pattern(BLOCK_BYTES, 1), None, MARKS).unwrap();
+    }
+    let usage = disk.usage().unwrap();
+    disk.set_capacity(Some((usage.total - usage.free) * 10 / 9));
+    disk.keep_reserve();
+    let movable =
+        (0..100).map(object).filter(|id| store.fingerprint(*id, shadow).unwrap().is_some());
+    let moved = movable.inspect(|id| {
+        store.prepare_move(*id, &marks[..2], 4).unwrap();
+        store.truncate(*id, &marks).unwrap();
+    });
+    assert!(moved.count() > 2);
+    let usage = disk.usage().unwrap();
+    assert!(usage.available > usage.reserve() / 2, "{usage:?}");
 }

@@ -80,6 +80,8 @@ async fn other_cuts_and_punches_work_on_full_disks() {
         }
         bench.fill_disks();
         if case == "a punch" {
+            // The master need not know that a slave is full.
+            bench.disk(0).set_capacity(None);
             let (offset, length, change) = (5_000, LARGE as u64 - 9_000, SpaceChange::Punch);
             bench.bytes[5_000..LARGE - 4_000].fill(0);
             let punch = DataAction::Space { offset, length, change, chunk: 0, chunk_bytes: CHUNK };
