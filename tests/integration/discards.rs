@@ -25,7 +25,7 @@ fn a_limit_on_removals_does_not_let_an_empty_source_empty_its_mirror() {
     let script = r#"
         mirror() { ministryctl mirror :/ copy "$@"; }
         touch m/{1..5}; mirror; rm m/{1,2}
-        fails_with '2 files would be deleted' mirror --delete-limit 1; mirror --delete-limit 2
+        fails_with '2 files would be deleted' mirror --delete-limit 1; mirror --delete-limit 1 --max-delete 2
         rm m/*; fails mirror --delete-limit 10000; fails mirror --delete-limit 10000 --dry-run
         is "$(ls copy | xargs)" '3 4 5'; mirror --max-delete 3; is "$(ls copy)" ''"#;
     story(&Cluster::light(1), script).ok();
@@ -75,6 +75,23 @@ fn a_restore_of_one_changed_byte_sends_one_block() {
     story(&cluster, script).ok();
     assert_eq!(cluster.json(&["snapshot", "restore", ":/file", "one"])["sent_bytes"], 4 << 20);
     story(&cluster, "cmp file m/file").ok();
+}
+
+#[test]
+fn a_forced_restore_replaces_a_file_that_is_being_written() {
+    let script = r#"
+        head -c 32M /dev/urandom | tee m/file > old; ministryctl snapshot create :/ one
+        (exec 3<> m/file; until [ -e stop ]; do echo x >&3; done) & soon fails cmp -s old m/file
+        ministryctl snapshot restore :/file one --force; touch stop; wait; cmp old m/file"#;
+    story(&Cluster::light(1), script).ok();
+}
+
+#[test]
+fn a_mirror_leaves_the_snapshot_of_a_running_backup_alone() {
+    let script = r#"
+        echo old > m/file; ministryctl snapshot create :/ nightly; echo new > m/file
+        ministryctl snapshot create :/ ministry-backup-1; ministryctl mirror :/ copy --snapshots; is "$(< copy/file)" old"#;
+    story(&Cluster::light(1), script).ok();
 }
 
 #[test]

@@ -52,7 +52,8 @@ fn older_versions_leave_a_trash_first_and_then_the_oldest_removals_of_all_minist
         says 'at most 2' ministryctl trash set :/t --keep 2d
         says '"max_bytes": null' ministryctl --json trash set :/t --max-bytes none
         fails_with 'needs a time' ministryctl trash set :/t/b --max-bytes 1M
-        ministryctl trash restore :/t; ministryctl check"#;
+        fails_with 'at least 1M' ministryctl trash set :/t --max-bytes 100; ministryctl trash set :/t --max-bytes 1G
+        says 'holds at most 1' ministryctl trash restore :/t; ministryctl check"#;
     story(&Cluster::light(1), &[TRASH, script].concat()).ok();
 }
 

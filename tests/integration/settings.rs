@@ -26,6 +26,9 @@ fn settings_move_to_another_cluster_and_a_mistake_changes_nothing() {
         sed 's/"1500K"/"1,5M"/' "$file" > wrong; fails_with "line $(grep -n 1,5M wrong | cut -d : -f 1):" apply wrong
         touch m/home; fails_with '/home is no directory' apply "$file"; rm m/home
         mkdir -p m/db/used; fails_with 'needs an empty directory' apply "$file"; rm -r m/db
+        mkdir m/db; ministryctl snapshot create :/ one; fails_with 'is in a snapshot' apply "$file" --dry-run
+        ministryctl snapshot delete :/ one; rmdir m/db
+        sed 's/min_replicas = 2/min_replicas = 4/' "$file" > wrong; fails_with 'needs 4 storage nodes' apply wrong --dry-run
         plan=$(apply "$file" --dry-run | grep -v 'nothing was changed')
         is "$(ministryctl settings export)$(ls m/)" "$empty"
         is "$(apply "$file" | grep -v 'are applied')" "$plan"; says 'has all these' apply "$file"

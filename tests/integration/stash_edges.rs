@@ -15,7 +15,8 @@ fn excluded_files_stay_private_in_the_next_pairing() {
         r#"
         create() { ministryctl stash create :/t s --no-trash "$@"; }
         create; echo .env >> s/.ministry-stash/exclude; touch s/.env; sync
-        ministryctl stash forget s; touch s/a.log; create --exclude '*.log'; is "$(ls -A m/t)" ''"#,
+        ministryctl stash forget s; touch s/a.log; create --exclude '*.log'; is "$(ls -A m/t)" ''
+        echo '!a.log' >> s/.ministry-stash/exclude; ministryctl stash forget s; create --exclude '*.log'; is "$(ls -A m/t)" ''"#,
     );
 }
 
@@ -41,6 +42,41 @@ fn git_gc_leaves_both_sides_at_the_same_commit() {
         git init -q s; for n in {1..150}; do echo $n > s/$n; done; commit one
         ministryctl stash create :/t s --no-trash; echo new > s/1; commit two; git -C s gc -q
         sync; same s m/t; is "$(git -C m/t log -1 --format=%s)" two"#,
+    );
+}
+
+#[test]
+fn a_repository_keeps_its_objects_until_its_pack_arrives_and_is_not_removed_unasked() {
+    play(
+        r#"
+        export GIT_{AUTHOR,COMMITTER}_{NAME=test,EMAIL=test@example.org}
+        git init -q s/repo; touch s/other; for n in {1..150}; do head -c 4K /dev/urandom > s/repo/$n; done
+        git -C s/repo add .; git -C s/repo commit -qm one; rm s/repo/*; ministryctl stash create :/t s --no-trash
+        mv s/repo repo; fails_with --max-delete sync; mv repo s; sync
+        ministryctl quota set :/t --bytes 1M; git -C s/repo gc -q; fails sync; git -C m/t/repo fsck
+        ministryctl quota set :/t --bytes 9M; sync; same s m/t"#,
+    );
+}
+
+#[test]
+fn the_modes_that_release_0_2_has_pushed_stay() {
+    play(
+        r#"
+        ministryctl stash create :/t s --no-trash; install -m 664 /dev/null s/file; install -dm 775 s/dir; sync
+        setfacl -m u:9:rw,g::r s/file; setfacl -m u:9:rwx,g::rx s/dir; rm s/.ministry-stash/modes-are-plain
+        modes() { sync; is "$(stat -c %a m/t/{file,dir} | xargs)" "$1"; }
+        modes '664 775'; chmod 600 s/file; modes '600 775'"#,
+    );
+}
+
+#[test]
+fn a_follower_does_not_slow_its_pulls() {
+    play(
+        r#"
+        head -c 16M /dev/zero > m/t/large; ministryctl stash create :/t s --no-trash
+        ministryctl stash sync s --follow > log & follower=$!; soon [ -s log ]
+        for round in {1..6}; do echo $round >> m/t/large; soon cmp -s {s,m/t}/large; sleep 3; done
+        kill $follower; wait $follower"#,
     );
 }
 

@@ -123,7 +123,7 @@ for node in node{1..3}; do on $node; systemctl stop ministryd; rm -rf ~/{var,.co
 const RESTORED: &str = r#"
 test -z "$(rsync -aHAXcni -@-1 --delete --exclude /db "$top/before/" $files/)"
 test "$(sqlite3 $files/db/db "pragma integrity_check; select count(*) = max(number) and count(*) >= $committed from rows" | xargs)" = 'ok 1'
-ministryctl settings apply settings.toml | grep '^ministryctl invite' | bash | while read -r token; do
+count=0; ministryctl settings apply settings.toml | grep '^ministryctl invite' | bash | while read -r token; do
     ministryctl client join "$token" --identity "$top/client-$((++count))"
 done
 test "$(settings | sort)" = "$(sort <<< "$wanted")"

@@ -37,6 +37,10 @@ impl Scope {
         self.0
     }
 
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.0.keys().map(PathBuf::as_path)
+    }
+
     pub fn covers(&self, path: &Path) -> bool {
         path.ancestors().any(|at| self.0.get(at) == Some(&true))
     }

@@ -64,7 +64,7 @@ pub struct MirrorArgs {
     #[arg(long, value_name = "COUNT")]
     pub delete_limit: Option<u64>,
     /// The same, but it also lets an empty SOURCE empty TARGET.
-    #[arg(long, value_name = "COUNT", conflicts_with = "delete_limit")]
+    #[arg(long, value_name = "COUNT")]
     pub max_delete: Option<u64>,
     /// Remove what SOURCE lacks before anything is copied, to free space. Moved files are then copied again.
     #[arg(long, conflicts_with = "manifest")]

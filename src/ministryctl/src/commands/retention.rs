@@ -66,3 +66,9 @@ pub async fn trash_sizes(access: &mut Access) -> Result<Option<BTreeMap<VolumeId
     });
     Box::pin(asked).await.map(Some)
 }
+
+/// Refuses a bound that would empty a trash because its unit was forgotten.
+pub fn check_bound(bytes: u64) -> Result<(), String> {
+    let refusal = || format!("a bound of {bytes} bytes would empty the trash: give at least 1M");
+    (bytes >= 1 << 20).then_some(()).ok_or_else(refusal)
+}

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -90,7 +91,11 @@ pub async fn run(global: &Global, command: &TrashCommand) -> Result<(), Failure>
             Some(to) => Some(destination(&connection, to).await?),
             None => None,
         };
-        carry_out(&connection, &filter, (action, to.as_deref()), args.limit).await
+        let out = carry_out(&connection, &filter, (action, to.as_deref()), args.limit).await?;
+        if restore.is_some() && out.names > 1 {
+            warn_of_bound(&connection, &filter.path).await;
+        }
+        Ok::<_, Failure>(out)
     };
     let result = result.await;
     connection.client.shutdown().await;
@@ -108,7 +113,8 @@ async fn set(global: &Global, args: &SetArgs) -> Result<(), Failure> {
     let (id, volumes) = (VolumeId(directory.inode), volume::volumes(access).await?);
     let present = volumes.get(id).and_then(|of| of.settings.trash()).map(|policy| policy.keep);
     let keep = args.keep.map_or(present, |keep| keep.0);
-    if args.max_bytes.is_some_and(|bound| bound.0.is_some()) {
+    if let Some(Limit(Some(bound))) = args.max_bytes {
+        retention::check_bound(bound).map_err(|why| Failure::text(Kind::Usage, why))?;
         retention::require(access, "--max-bytes").await?;
         if keep.is_none() {
             let text = format!(
@@ -143,6 +149,22 @@ async fn set(global: &Global, args: &SetArgs) -> Result<(), Failure> {
             bound.unwrap_or_default()
         )
     })
+}
+
+/// A tree can return without the files that have left the trash early. Nothing records their names.
+async fn warn_of_bound(Connection { client, caller, .. }: &Connection, path: &[u8]) {
+    for above in Path::new(OsStr::from_bytes(path)).ancestors() {
+        let Ok(found) = client.resolve(caller, above.as_os_str().as_bytes()).await else {
+            continue;
+        };
+        if let Ok(Some(bound)) = client.trash_bound(found.inode).await {
+            let bound = bytes(bound);
+            eprintln!(
+                "note: this trash holds at most {bound}; if more was removed, files are missing"
+            );
+        }
+        return;
+    }
 }
 
 /// Returns the path of the directory that `--to` names.

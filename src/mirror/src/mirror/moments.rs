@@ -16,7 +16,7 @@ const MOMENT: &str = ".ministry-mirror/moment";
 const TIME_SLACK: Duration = Duration::from_mins(2);
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredMoment {
     origin: String,
     #[serde(flatten)]
     moment: Moment,
@@ -33,7 +33,7 @@ pub async fn check(
         source.live().and_then(Tree::moment).filter(|_| is_marked && !options.allows_older);
     let Some(Moment { version, snapshot: Some(time) }) = moment else { return Ok(()) };
     let stored = state_files::read(target, MOMENT).await.at(target.name(), MOMENT.as_ref())?;
-    let stored = stored.and_then(|text| serde_json::from_slice::<Stored>(&text).ok());
+    let stored = stored.and_then(|text| serde_json::from_slice::<StoredMoment>(&text).ok());
     let is_older = match stored.filter(|of| of.origin == source.origin()).map(|of| of.moment) {
         Some(Moment { version: last, snapshot: Some(_) }) => version < last,
         Some(live) if version <= live.version => true,
@@ -49,7 +49,7 @@ pub async fn check(
 /// Notes the state that is about to be copied.
 pub async fn record(source: &Source, target: &dyn Tree) -> Result<()> {
     let Some(moment) = source.live().and_then(Tree::moment) else { return Ok(()) };
-    let text = serde_json::to_vec(&Stored { origin: source.origin().to_owned(), moment })
+    let text = serde_json::to_vec(&StoredMoment { origin: source.origin().to_owned(), moment })
         .expect("plain data");
     let written = async {
         match state_files::read(target, MOMENT).await? {

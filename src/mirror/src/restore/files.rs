@@ -9,8 +9,8 @@ use super::{Pair, Restore};
 use crate::copy::content::{FILES_AT_ONCE, Reading};
 use crate::copy::draft::Hashed;
 use crate::copy::new_file::{Basis, NewFile};
-use crate::entry::{BLOCK_BYTES, Blocks, Entry, parent};
-use crate::error::{Locate, Result, is_absent};
+use crate::entry::{BLOCK_BYTES, Blocks, Entry, Stat, parent};
+use crate::error::{Error, Locate, Result, is_absent};
 use crate::trees::{New, Open};
 
 impl Pair {
@@ -80,7 +80,14 @@ impl Restore<'_> {
         } else if !self.make_way(pair).await? {
             return Ok(false);
         }
-        self.copy(&reading, pair).await?;
+        match self.copy(&reading, pair, pair.found).await {
+            // A program writes to the present file, so its blocks cannot be used.
+            Err(Error::Changed(_)) => {
+                self.target.remove(&pair.temporary()).await.at(self.target.name(), to)?;
+                self.copy(&reading, pair, None).await?
+            }
+            copied => copied?,
+        }
         self.adjust(&pair.temporary(), &reading.entry, true).await.map(|()| true)
     }
 
@@ -124,8 +131,8 @@ impl Restore<'_> {
         Ok(is_real)
     }
 
-    /// Makes the copy under the temporary name. The blocks that the present file has too are not sent.
-    async fn copy(&self, reading: &Reading<'_>, pair: &Pair) -> Result<()> {
+    /// Makes the copy under the temporary name. The blocks that the `present` file has too are not sent.
+    async fn copy(&self, reading: &Reading<'_>, pair: &Pair, present: Option<Stat>) -> Result<()> {
         let (tree, temporary, to) = (self.target, &pair.temporary(), &*pair.to);
         if let Some(new) = New::like(&reading.entry) {
             return tree.create(temporary, new).await.at(tree.name(), to);
@@ -133,7 +140,7 @@ impl Restore<'_> {
         let file = tree.open(temporary, Open::Create).await.at(tree.name(), to)?;
         let size = reading.entry.stat.size;
         let mut new = NewFile::new(file, (tree.name(), to), size, self.tally);
-        if let Some(found) = pair.found.filter(|of| of.size.min(size) > BLOCK_BYTES)
+        if let Some(found) = present.filter(|of| of.size.min(size) > BLOCK_BYTES)
             && let Ok(old) = Hashed::read(tree, to, found, self.tally).await
         {
             new.bases.extend(Basis::open(tree, to, old.stat, old.blocks).await);

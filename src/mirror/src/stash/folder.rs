@@ -174,8 +174,9 @@ impl Folder {
         if earlier.is_empty() {
             folder.write(GIT_SYNTAX, b"")?;
         }
-        let further = excludes.lines().filter(|line| earlier.lines().all(|other| other != *line));
-        let all = earlier.lines().chain(further).flat_map(|line| [line, "\n"]);
+        // The last pattern that matches decides, so a repeated one moves to the end.
+        let kept = earlier.lines().filter(|line| excludes.lines().all(|other| other != *line));
+        let all = kept.chain(excludes.lines()).flat_map(|line| [line, "\n"]);
         folder.write(EXCLUDE, String::from_iter(all).as_bytes())?;
         folder.write_json(PAIRING, &folder.stored).map(|()| folder)
     }

@@ -115,7 +115,7 @@ impl Hints {
     }
 
     /// Returns the paths to sync now, and tells the sides which files to read in any case.
-    fn take_due(&mut self, sides: &mut Sides<'_>, now: Instant) -> Result<Scope> {
+    async fn take_due(&mut self, sides: &mut Sides<'_>, now: Instant) -> Result<Scope> {
         let (Hints { paths, pacing, .. }, mut scope) = (self, Scope::default());
         let is_due = |path: &Path, hint: &Hint, time: Instant| {
             hint.due.max(pacing.resume_at(path).filter(|_| hint.is_local).unwrap_or(hint.due))
@@ -131,7 +131,10 @@ impl Hints {
             if hint.is_closed && path != top() {
                 sides.suspects.add(&path, true);
             }
-            if let Some(record) = sides.base.get(&path)?.filter(|_| hint.is_local) {
+            // A pull causes local events too.
+            if let Some(record) = sides.base.get(&path)?.filter(|_| hint.is_local)
+                && (hint.is_closed || sides.local.stat(&path).await.ok() != Some(Some(record.copy)))
+            {
                 pacing.note_push(&path, record.copy.size, now);
             }
         }
@@ -202,7 +205,8 @@ impl Stash {
                 (hints.is_undone, rescan_at) = (false, Instant::now());
             }
             let now = Instant::now();
-            let (mut scope, is_retry) = (hints.take_due(&mut run.sides, now)?, now >= retry_at);
+            let (mut scope, is_retry) =
+                (hints.take_due(&mut run.sides, now).await?, now >= retry_at);
             if now >= rescan_at {
                 (scope, rescan_at) = (Scope::whole(), now + RESCAN);
             }

@@ -12,6 +12,8 @@ pub const STATE: &str = ".ministry-stash";
 pub const INDEX: &str = ".ministry-stash/index";
 /// Local copies are built here.
 pub const DRAFTS: &str = ".ministry-stash/drafts";
+/// Without this file, the base is from release 0.2.0.
+pub const PLAIN_MODES: &str = ".ministry-stash/modes-are-plain";
 pub const KEPT: &str = ".ministry-stash/kept";
 
 /// The beginnings of the state folders and temporary files of Ministry's commands.
@@ -60,12 +62,29 @@ pub fn is_reserved(path: &Path) -> bool {
         || path == Path::new("lost+found")
 }
 
-/// Returns whether git removes this file by itself, when it has packed it.
-pub fn is_loose_in_git(path: &Path) -> bool {
-    let names = Vec::from_iter(path.iter().map(|name| as_bytes(name.as_ref())));
-    let inside = names.iter().position(|name| name.ends_with(b".git")).map(|at| &names[at + 1..]);
-    inside.is_some_and(|inside| match inside {
+/// Returns the repository of git that has this path, and the names below it.
+fn in_git(path: &Path) -> Option<(&Path, Vec<&[u8]>)> {
+    let repository = path.ancestors().skip(1).filter(|at| name_of(at).ends_with(b".git")).last()?;
+    let below = path.strip_prefix(repository).ok()?;
+    Some((repository, below.iter().map(|name| as_bytes(name.as_ref())).collect()))
+}
+
+/// Returns its repository, if git removes this file by itself when it has packed it.
+pub fn loose_in_git(path: &Path) -> Option<&Path> {
+    let (repository, names) = in_git(path)?;
+    let is_loose = match names[..] {
         [.., b"objects", fan, _] => fan.len() == 2,
-        _ => inside.contains(&&b"refs"[..]),
-    })
+        _ => names.contains(&&b"refs"[..]),
+    };
+    is_loose.then_some(repository)
+}
+
+/// Returns its repository, if git moves the content of other files into this path.
+pub fn pack_in_git(path: &Path) -> Option<&Path> {
+    let (repository, names) = in_git(path)?;
+    let is_pack = matches!(
+        names[..],
+        [.., b"objects", b"pack"] | [.., b"objects", b"pack", _] | [.., b"packed-refs"]
+    );
+    is_pack.then_some(repository)
 }

@@ -8,6 +8,7 @@ mod agenda;
 mod backlog;
 mod directories;
 mod files;
+mod old_modes;
 mod removals;
 mod renames;
 mod scan;
@@ -141,7 +142,9 @@ impl<'a> Run<'a> {
         let agenda = Mutex::new(Agenda { is_base_dropped: is_dropped, ..Agenda::default() });
         let mut removals = Removals::default();
         removals.is_wary = options.has_held_removals;
-        Ok(Run { stash, sides, agenda, removals: Mutex::new(removals), backlog: None, preview })
+        let removals = Mutex::new(removals);
+        let mut run = Run { stash, sides, agenda, removals, backlog: None, preview };
+        Box::pin(run.convert_old_modes()).await.map(|()| run)
     }
 
     fn kept(&self) -> Kept<'_> {

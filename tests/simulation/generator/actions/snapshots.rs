@@ -6,6 +6,7 @@ use std::rc::Rc;
 use ministry_client::{OpenFlags, Snapshot};
 use ministry_mirror::{ClusterTree, Restore, SnapshotTree, Tally};
 use ministry_types::limits::YOUNG_FILE_BYTES_MAX;
+use ministry_types::retention::RetentionChange;
 use ministry_types::{FsError, InodeId};
 
 use super::{cluster, data, names};
@@ -85,13 +86,15 @@ pub fn hold(stage: &mut Stage<'_>) -> Option<()> {
         retention.trash_bounds.clear();
         Some(retention)
     };
-    let (before, held) = (holds(stage)?, row.clone());
+    let (id, held) = (row.id, row.clone());
     stage.must(
         Actor::OPERATOR,
         |client, _| async move { client.view_of(held).hold(holder).await },
     )?;
     let during = holds(stage)?;
-    stage.require(during != before, "a hold is not recorded")?;
+    let (mut released, tables) = (during.clone(), (&Default::default(), &Default::default()));
+    released.apply(RetentionChange::Release(id, holder), tables, row.time).ok()?;
+    stage.require(during != released, "a hold is not recorded")?;
     if stage.one_in(2) {
         return Some(());
     }
@@ -100,7 +103,7 @@ pub fn hold(stage: &mut Stage<'_>) -> Option<()> {
         |client, _| async move { client.view_of(row).release(holder).await },
     )?;
     let after = holds(stage)?;
-    stage.same("the holds after a release", after, before)
+    stage.same("the holds after a release", after, released)
 }
 
 fn draw(stage: &mut Stage<'_>) -> Option<Taken> {

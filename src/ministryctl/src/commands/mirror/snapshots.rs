@@ -29,6 +29,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Number of changed paths above which the whole tree is passed.
 const PATHS_MAX: usize = 1 << 16;
 const KEPT: u8 = 64;
+/// `ministry-backup` deletes such a snapshot when it has read it.
+const BACKUP_PREFIX: &str = "ministry-backup-";
 /// A snapshot counts as stale after a day, and the time that a nightly one may be late.
 const STALE_AFTER: Duration = Duration::from_hours(25);
 
@@ -67,8 +69,10 @@ impl Moments {
             .await
             .map_err(|error| explain(path, error))?;
         // What a restore has replaced must not replace a good backup.
-        let is_good =
-            |row: &Snapshot| !row.is_doubtful && !row.name.starts_with(snapshot::UNDO_PREFIX);
+        let is_good = |row: &Snapshot| {
+            !row.is_doubtful
+                && ![snapshot::UNDO_PREFIX, BACKUP_PREFIX].iter().any(|of| row.name.starts_with(of))
+        };
         let newest =
             around.into_iter().filter(|(row, _)| is_good(row)).max_by_key(|(row, _)| row.id);
         let (row, below) = newest.ok_or_else(|| {

@@ -33,7 +33,7 @@ type Plan = Vec<(Step, String)>;
 /// What the cluster has at a path.
 #[derive(Clone, Copy)]
 enum Found {
-    Directory { inode: InodeId, is_empty: bool },
+    Directory { inode: InodeId, is_empty: bool, is_in_snapshot: bool },
     Other,
 }
 
@@ -67,6 +67,13 @@ fn schedule_text(Schedule { every, keep, daily, weekly }: Schedule) -> String {
     format!("--every {} --keep {keep} --daily {daily} --weekly {weekly}", Period(every))
 }
 
+/// Returns whether the newest snapshot around a directory has it.
+async fn is_in_snapshot(client: &Client, path: &Path, inode: InodeId) -> Result<bool, FsError> {
+    let around = client.snapshots_around(&Caller::root(), path.as_os_str().as_bytes()).await?;
+    let Some((row, _)) = around.into_iter().max_by_key(|(row, _)| row.id) else { return Ok(false) };
+    Ok(client.view_of(row).getattr(&Caller::root(), inode).await.is_ok())
+}
+
 impl Present {
     pub async fn read(
         global: &Global,
@@ -87,7 +94,9 @@ impl Present {
                     FileKind::Directory => {
                         let is_empty =
                             client.list(&root, found.inode, 0, 1, false).await?.entries.is_empty();
-                        Found::Directory { inode: found.inode, is_empty }
+                        let is_in_snapshot =
+                            is_empty && is_in_snapshot(client, path, found.inode).await?;
+                        Found::Directory { inode: found.inode, is_empty, is_in_snapshot }
                     }
                     _ => Found::Other,
                 };
@@ -180,6 +189,14 @@ impl Present {
             let text = change(path, "a pool with", Some(text(present)), text(wanted));
             return Ok((present != wanted).then_some((Step::Replication(pool, wanted), text)));
         }
+        let nodes = self.status.map.nodes.values().filter(|of| of.profile.storage_weight > 0.0);
+        if nodes.count() < wanted.min {
+            return Err(Mistake::of(entry, format!("the pool needs {} storage nodes", wanted.min)));
+        }
+        if matches!(self.paths.get(path), Some(Found::Directory { is_in_snapshot: true, .. })) {
+            let why = format!("{} is in a snapshot, and can get no other pool", path.text());
+            return Err(Mistake::of(entry, why));
+        }
         if matches!(self.paths.get(path), Some(Found::Directory { is_empty: false, .. })) {
             return Err(Mistake::of(
                 entry,
@@ -218,6 +235,7 @@ impl Present {
         let old =
             id.and_then(|id| self.retention.trash_bounds.get(&id)).map(|of| Size(of.max_bytes));
         if let Some(bound) = wanted.trash_max_bytes.filter(|bound| Some(*bound) != old) {
+            retention::check_bound(bound.0).map_err(|why| Mistake::of(entry, why))?;
             if self.level < FeatureLevel::RETENTION {
                 return Err(Mistake::of(entry, "trash_max_bytes needs feature level 4"));
             }

@@ -208,6 +208,16 @@ pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Fail
             .refuse_moved(&reader.client, &reader.client.view_of(copier.snapshot.clone()), path)
             .await?;
     }
+    // One file can also be restored when no further snapshot is allowed.
+    let has_undo_snapshot =
+        reader.is_operator() && (is_directory || reader.around.len() < SNAPSHOTS_PER_FILE_MAX);
+    let is_tree = reader.live(path).await?.is_some_and(|of| of.kind == FileKind::Directory);
+    if !has_undo_snapshot && discards && is_tree {
+        let path = printable(&path.text());
+        eprintln!(
+            "note: to undo this, all of {path} is first copied beside it, which needs as much room"
+        );
+    }
     if !args.dry_run && out.updated + out.removed > 0 {
         if !args.force {
             if !is_directory {
@@ -215,19 +225,12 @@ pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Fail
             }
             guards::refuse_used(reader, &replaced).await?;
         }
-        // One file can also be restored when no further snapshot is allowed.
-        out = match reader.is_operator()
-            && (is_directory || reader.around.len() < SNAPSHOTS_PER_FILE_MAX)
-        {
+        out = match has_undo_snapshot {
             true => RestoredOut {
                 undo_snapshot: take_undo_snapshot(reader).await?,
                 ..copier.run(path, None).await?
             },
-            false => {
-                let is_tree =
-                    reader.live(path).await?.is_some_and(|of| of.kind == FileKind::Directory);
-                copier.run_keeping(path, discards && (is_tree || replaced.is_empty())).await?
-            }
+            false => copier.run_keeping(path, discards && (is_tree || replaced.is_empty())).await?,
         };
     }
     if let Some(volumes) = copier.volumes.filter(|_| !args.dry_run && out.failed == 0) {

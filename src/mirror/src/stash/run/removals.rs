@@ -1,6 +1,6 @@
 //! Removals come last in a pass. If there are suspiciously many, they wait, and the copies of that pass with them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem::take;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::error::{Error, Locate, Result};
 use crate::path_list::PathList;
 use crate::scope::Scope;
 use crate::stash::decide::{Action, Side};
-use crate::stash::names::is_loose_in_git;
+use crate::stash::names::{loose_in_git, pack_in_git};
 use crate::stash::sides::View;
 
 /// So many removals are never too many, unless a side is empty.
@@ -184,6 +184,12 @@ impl Run<'_> {
                 .for_each(|path| self.agenda.get_mut().waiting.add(path, true));
             return Ok(());
         }
+        // Until its new pack has arrived, a repository needs the files that git has packed.
+        let agenda = self.agenda.get_mut();
+        let unsent = agenda.waiting.paths().chain(agenda.again.paths());
+        for repository in unsent.filter_map(pack_in_git) {
+            self.removals.get_mut().spared.add(repository, true);
+        }
         while !files.is_empty() {
             self.ensure_in_place().await?;
             self.sync_files(files.take(BATCH_ENTRIES), Stage::Remove).await?;
@@ -195,12 +201,16 @@ impl Run<'_> {
     }
 
     async fn may_remove(&mut self, files: impl Iterator<Item = &Path>) -> Result<bool> {
-        let (mut count, mut routine) = (0, 0);
+        let (mut count, mut routine, mut loose) = (0, 0, BTreeMap::<&Path, u64>::new());
         for path in files {
             // A file that was renamed meanwhile has no record here.
             if self.sides.base.get(path)?.is_some() {
-                (count, routine) = (count + 1, routine + u64::from(is_loose_in_git(path)));
+                count += 1;
+                loose_in_git(path).into_iter().for_each(|of| *loose.entry(of).or_default() += 1);
             }
+        }
+        for (repository, count) in loose {
+            routine += if self.is_whole_repository(repository).await? { count } else { 0 };
         }
         if count == 0 {
             return Ok(self.removals.get_mut().held == 0);
@@ -214,6 +224,18 @@ impl Run<'_> {
             limit,
             Instant::now(),
         ))
+    }
+
+    /// Returns whether both sides have the parts of a repository that git never removes.
+    async fn is_whole_repository(&self, repository: &Path) -> Result<bool> {
+        let parts = ["HEAD", "objects/pack"].map(|part| repository.join(part));
+        for side in Side::BOTH {
+            if !self.sides.stat_all(side, &parts).await?.iter().all(|of| matches!(of, Ok(Some(_))))
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn remove_directory(&self, path: &Path) -> Result<()> {
