@@ -61,7 +61,11 @@ fn a_restore_by_a_user_replaces_only_what_differs_and_can_be_undone() {
         plan=$(restore --dry-run | tail -n 1 | tr -dc 0-9); is "$(restore | cut -d , -f 1,2 | tr -dc 0-9)" "$plan"
         is "$(state m/team/shared . theirs sub sub/theirs)" "$before"
         same m/team/.snapshots/one/shared m/team/shared; same earlier m/team/shared.before-restore-*
-        is "$(stat -c '%g %a' m/team/shared/{gone,foreign} | xargs)" '50 2775 50 644'"#;
+        is "$(stat -c '%g %a' m/team/shared/{gone,foreign} | xargs)" '50 2775 50 644'
+
+        rm -r m/team/shared.before-restore-*; chmod 644 m/team/shared/theirs
+        fails_with 'only its owner' restore --dry-run; fails_with 'only its owner' restore; is "$(ls m/team)" shared
+        echo new > m/team/shared/edited; chmod g-w m/team; fails_with 'may not write to /team' restore --dry-run"#;
     let cluster = Cluster::light(1);
     story(&cluster, script).env("client", cluster.new_client("user")).ok();
 }

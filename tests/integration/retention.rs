@@ -58,6 +58,19 @@ fn older_versions_leave_a_trash_first_and_then_the_oldest_removals_of_all_minist
 }
 
 #[test]
+fn a_restored_file_no_longer_counts_against_the_bound() {
+    let script = r#"
+        mkdir -p m/t/{a/many,b}; ministryctl ministry split :/t/b --wait; ministryctl trash set :/t --keep 1d --max-bytes 60M
+        remove() { dd if=/dev/urandom of="m/t/$1" bs=1M count=$2 conv=fsync; rm "m/t/$1"; ministryctl sync m/; }
+        has_size() { [[ $(ministryctl --json volume list :/t) == *"\"trash_bytes\": $(($1 << 20))"* ]]; }
+        # So many records make the first ministry pause for seconds after each scan.
+        remove b/old 5; (cd m/t/a/many; touch {1..6144}; rm ./*); remove a/large 20; soon has_size 49
+        ministryctl trash restore :/t/a/large; remove b/new 15; soon has_size 44
+        ministryctl trash restore :/t/b/old"#;
+    story(&Cluster::light(1), script).ok();
+}
+
+#[test]
 fn a_schedule_spares_what_a_restore_a_mirror_and_a_mount_read() {
     let script = r#"
         newest() { ls "m/$1/.snapshots" 2> /dev/null | grep auto | tail -n 1; }

@@ -191,6 +191,11 @@ impl<'a> Restore<'a> {
             Some(user) => rights::settings_of_user(user, &found, wanted, is_new),
             None => settings(&found, wanted, true),
         };
+        // Said before anything changes, so that a preview agrees, and a repetition keeps no further copy.
+        if self.user.is_some_and(|user| !is_new && !rights::may_set(user, &found, &settings)) {
+            let refusal = std::io::Error::other("only its owner can restore its permissions");
+            return self.tally.noted(Err::<(), _>(refusal).at(self.target.name(), path)).map(drop);
+        }
         let discards = !is_new && settings.iter().any(|of| !matches!(of, Setting::Mtime(_)));
         self.has_discarded.fetch_or(discards, Ordering::Relaxed);
         if !settings.is_empty() && (is_new || self.announce(path, "changed", &["attributes"])) {

@@ -9,6 +9,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use ministry_namespace::{
@@ -63,6 +64,8 @@ pub struct NamespaceMachine {
     pub(crate) detached: Notify,
     /// Signals a change of the trash.
     pub(crate) trash_changed: Notify,
+    /// The bytes that have left the trash since this process began. It wraps around.
+    pub(crate) trash_bytes_gone: AtomicU64,
     pub(crate) ephemerals: EphemeralSignals,
     /// Signals each change of the state.
     pub(crate) changes: watch::Sender<()>,
@@ -123,6 +126,7 @@ impl NamespaceMachine {
             feed: watch::Sender::default(),
             detached: Notify::new(),
             trash_changed: Notify::new(),
+            trash_bytes_gone: AtomicU64::new(0),
             ephemerals: EphemeralSignals::default(),
             changes: watch::Sender::default(),
             purge_floor: PurgeFloor::default(),
@@ -402,6 +406,7 @@ impl NamespaceMachine {
         let in_copies = self.entry_changes.of(&changes);
         let changes_feed = changes.changes_feed();
         let changes_trash = changes.changes_trash();
+        let trash_bytes_gone = changes.trash_bytes_gone().map_err(kv_failed)?;
         let detaches = changes.detaches();
         let imports = migrated && changes.imports_ephemerals();
         if imports {
@@ -420,6 +425,7 @@ impl NamespaceMachine {
         self.tree_changes.add(in_trees);
         in_copies.into_iter().for_each(|(recording, cookies)| recording.add(cookies));
         self.lock_waits.settled(&settled);
+        self.trash_bytes_gone.fetch_add(trash_bytes_gone, Ordering::Relaxed);
         if changes_trash {
             self.trash_changed.notify_one();
         }

@@ -1,6 +1,7 @@
 //! The minister's part of the trash: what expiry must keep, evictions, and the recall before a restore.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use ministry_namespace::Command;
 use ministry_types::inode_set::InodeSet;
@@ -18,7 +19,8 @@ const EVICTED_AT_ONCE: usize = 256;
 
 impl Minister {
     pub(super) fn trash_premises(&self) -> Premises {
-        Premises::new(&self.member.context.map.borrow(), self.member.ministry)
+        let gone = self.member.machine.trash_bytes_gone.load(Ordering::Relaxed);
+        Premises::new(&self.member.context.map.borrow(), self.member.ministry, gone)
     }
 
     pub(super) fn measure_trash(&self, named: &BTreeSet<VolumeId>) -> Result<TaskReply, Refusal> {

@@ -2,7 +2,7 @@
 
 use ministry_types::Caller;
 
-use crate::acl::for_other_group;
+use crate::acl::{ACCESS, DEFAULT, for_other_group};
 use crate::entry::Entry;
 use crate::mirror::settings;
 use crate::trees::Setting;
@@ -40,4 +40,13 @@ pub(super) fn settings_of_user(
         all.insert(0, Setting::Owner(has.uid, gid));
     }
     all
+}
+
+/// Returns `false` if these calls change the permissions of an object that belongs to somebody else.
+pub(super) fn may_set(user: &Caller, found: &Entry, settings: &[Setting]) -> bool {
+    let needs_owner = |setting: &Setting| match setting {
+        Setting::Xattr(name, _) => [ACCESS, DEFAULT].contains(&&name[..]),
+        other => matches!(other, Setting::Mode(_)),
+    };
+    user.uid == 0 || user.uid == found.stat.uid || !settings.iter().any(needs_owner)
 }

@@ -1,6 +1,6 @@
 //! Finds out during a scan what the trash holds of each volume, and which files a bound would take first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ministry_types::kv::{KvError, KvRead};
@@ -11,7 +11,7 @@ use ministry_types::{InodeId, Timestamp};
 
 use crate::keys::{self, Keys, Kind};
 use crate::records::{Records, read_number};
-use crate::{Namespace, hash_of_cookie};
+use crate::{ChangeSet, Namespace, hash_of_cookie};
 
 /// Number of files that a census names, and the least for each volume.
 const NAMED: usize = 16_384;
@@ -95,9 +95,7 @@ impl Census {
             return Ok(());
         }
         self.count_file();
-        // Each takes room in the ministry, however small it is.
-        let bytes =
-            records.read(&records.keys.retained(inode))?.unwrap_or(0).max(BLOCK_BYTES as u64);
+        let bytes = records.bytes_in_trash(inode)?;
         self.file = Some((volume, Evictable { is_last_version, removed, expires, inode, bytes }));
         Ok(())
     }
@@ -114,7 +112,27 @@ impl Census {
     }
 }
 
+impl ChangeSet<'_> {
+    /// Returns the bytes that a census may have counted for the files which these writes take out of the trash.
+    pub fn trash_bytes_gone(&self) -> Result<u64, KvError> {
+        let deleted =
+            self.of_kinds(&[Kind::InTrash, Kind::Retained]).filter(|of| of.value.is_none());
+        let mut gone = 0u64;
+        for inode in BTreeSet::from_iter(deleted.filter_map(|of| of.inode)) {
+            if self.before.is_in_trash(inode)? && self.before.is_retained(inode)? {
+                gone = gone.saturating_add(self.before.bytes_in_trash(inode)?);
+            }
+        }
+        Ok(gone)
+    }
+}
+
 impl Records<'_> {
+    /// Each file takes room in the ministry, however small it is.
+    fn bytes_in_trash(&self, inode: InodeId) -> Result<u64, KvError> {
+        Ok(self.read(&self.keys.retained(inode))?.unwrap_or(0).max(BLOCK_BYTES as u64))
+    }
+
     /// A directory is the way to other names. A file that has a name or is open would keep its space.
     fn is_evictable(&self, inode: InodeId) -> Result<bool, KvError> {
         Ok(self.is_retained(inode)? && self.inode_here(inode)?.is_some_and(|of| !of.is_directory()))

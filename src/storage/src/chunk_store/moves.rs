@@ -60,8 +60,20 @@ impl Move {
         format!("{}.sum.next", object_path(self.live))
     }
 
-    /// Makes the move irrevocable. The live object will be empty, and have this sequence.
+    fn next_data(self) -> String {
+        format!("{}.data.next", object_path(self.live))
+    }
+
+    /// Takes back what [`Move::commit`] has done.
+    fn abort(self, disk: &dyn Disk) -> Result<(), ChunkError> {
+        remove(disk, &self.next_sums()).and_then(|()| remove(disk, &self.next_data()))
+    }
+
+    /// Makes the move irrevocable. The live object will be empty, and have this sequence. Both its files are created now, so
+    /// that a full disk cannot stop the rest.
     fn commit(self, disk: &dyn Disk, sequence: u64) -> Result<(), ChunkError> {
+        disk.open(&self.next_data(), true)
+            .map_err(ChunkError::from_io("create", &self.next_data()))?;
         write_header(disk, &self.next_sums(), self.live, sequence)?;
         sync_folder(disk, &folder_path(self.live.inode))
     }
@@ -72,6 +84,7 @@ impl Move {
         let [data, sums] = ["data", "sum"].map(|end| format!("{}.{end}", object_path(self.live)));
         let [saved_data, saved_sums] =
             ["data", "sum"].map(|end| format!("{}.{end}", object_path(shadow)));
+        let (next_data, next_sums) = (self.next_data(), self.next_sums());
         let exists = |path| disk.exists(path).map_err(ChunkError::from_io("check for", path));
         let rename = |from, to| disk.rename(from, to).map_err(ChunkError::from_io("rename", from));
         if !exists(&saved_data)? && exists(&data)? {
@@ -82,9 +95,8 @@ impl Move {
             rename(&sums, &saved_sums)?;
         }
         sync_folder(disk, &folder)?;
-        disk.open(&data, true).map_err(ChunkError::from_io("create", &data))?;
-        let next = self.next_sums();
-        rename(&next, &sums)?;
+        rename(&next_data, &data)?;
+        rename(&next_sums, &sums)?;
         sync_folder(disk, &folder)
     }
 
@@ -93,7 +105,7 @@ impl Move {
         match read_sequence(disk, &self.next_sums(), self.live)? {
             // It is committed again, because a sync of the last process may have failed.
             Some(sequence) => self.commit(disk, sequence).and_then(|()| self.complete(disk))?,
-            None => remove(disk, &self.next_sums())?,
+            None => self.abort(disk)?,
         }
         let sums = format!("{}.sum", object_path(self.live));
         Ok(read_sequence(disk, &sums, self.live)?.is_some_and(|sequence| sequence < self.cut))
@@ -258,7 +270,7 @@ impl ChunkStore {
                 sync_folder(&*self.disk, &folder_path(target.id.inode))?;
             }
             if let Err(error) = one.commit(&*self.disk, sequence) {
-                return remove(&*self.disk, &one.next_sums()).and(Err(error));
+                return one.abort(&*self.disk).and(Err(error));
             }
             (*state, *saved) = Default::default();
             self.index.insert(target.id);

@@ -10,12 +10,16 @@ use ministry_types::{MapVersion, MinistryId};
 use parking_lot::Mutex;
 
 /// What a scan depends on. After a migration two ministries could count one file, and after a change of labels the wrong volume.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Premises(InodeSet, MapVersion);
+#[derive(Debug)]
+pub struct Premises {
+    scope: (InodeSet, MapVersion),
+    /// The bytes that have left the trash so far.
+    gone: u64,
+}
 
 impl Premises {
-    pub fn new(map: &Routing, ministry: MinistryId) -> Premises {
-        Premises(map.ownership.numbers_of(ministry), map.volumes.version)
+    pub fn new(map: &Routing, ministry: MinistryId, gone: u64) -> Premises {
+        Premises { scope: (map.ownership.numbers_of(ministry), map.volumes.version), gone }
     }
 }
 
@@ -30,15 +34,20 @@ impl TrashShares {
     }
 
     /// Returns the shares, with files only for the `named` volumes. `None`: another scan is needed.
+    ///
+    /// Those shares decide evictions, so they must not be too large. All that has left the trash since is subtracted from each.
     pub fn get(
         &self,
         premises: &Premises,
         named: &BTreeSet<VolumeId>,
     ) -> Option<BTreeMap<VolumeId, TrashShare>> {
         let last = self.0.lock();
-        let (_, shares) = last.as_ref().filter(|(then, _)| then == premises)?;
+        let (then, shares) = last.as_ref().filter(|(then, _)| then.scope == premises.scope)?;
+        let gone = premises.gone.wrapping_sub(then.gone);
         let brief = |(volume, share): (&VolumeId, &TrashShare)| match named.contains(volume) {
-            true => (*volume, share.clone()),
+            true => {
+                (*volume, TrashShare { bytes: share.bytes.saturating_sub(gone), ..share.clone() })
+            }
             false => (*volume, TrashShare { bytes: share.bytes, ..TrashShare::default() }),
         };
         Some(shares.iter().map(brief).collect())

@@ -29,6 +29,8 @@ use crate::snapshot_hold::SnapshotHold;
 
 /// Number of paths that are checked for their users.
 const CHECKED_MAX: usize = 100_000;
+/// The permissions to change and to search a directory, as in access(2).
+const CHANGE_AND_SEARCH: u32 = 3;
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Copies the reader's path out of one snapshot.
@@ -213,6 +215,14 @@ pub async fn restore(reader: &Reader<'_>, args: &RestoreArgs) -> Result<(), Fail
         reader.is_operator() && (is_directory || reader.around.len() < SNAPSHOTS_PER_FILE_MAX);
     let is_tree = reader.live(path).await?.is_some_and(|of| of.kind == FileKind::Directory);
     if !has_undo_snapshot && discards && is_tree {
+        let (Reader { client, caller, .. }, above) = (reader, path.parent().unwrap_or(path));
+        if let Some(found) = reader.live(above).await?
+            && client.access(caller, found.inode, CHANGE_AND_SEARCH).await.is_err()
+        {
+            let text =
+                "where the present state would be kept: restore a path below, or ask an operator";
+            return Err(anyhow!("you may not write to {}, {text}", above.text()).into());
+        }
         let path = printable(&path.text());
         eprintln!(
             "note: to undo this, all of {path} is first copied beside it, which needs as much room"

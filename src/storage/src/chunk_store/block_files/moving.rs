@@ -1,7 +1,5 @@
 //! Makes the files of a live object fit to be those of a shadow.
 
-use std::ops::Range;
-
 use ministry_types::limits::BLOCK_BYTES;
 use ring::digest::{Context, SHA256};
 
@@ -43,43 +41,43 @@ impl BlockFiles {
         Ok((u64::from_le_bytes(first), end))
     }
 
-    /// Makes holes of the blocks of zeros. Replicas differ in which they have, and a shadow would take them for saved. No
-    /// intent is needed, because zeros fit both checksums.
+    /// Gives the blocks of zeros the checksum of a hole. Replicas differ in which they have, and a shadow would take them for
+    /// saved. No intent is needed, because zeros fit both checksums.
     pub(in super::super) fn punch_zeros(&self) -> Result<(), ChunkError> {
         self.counts.lock().blocks.clear();
-        self.each_page(|mut at, sums| {
-            for run in sums.chunk_by(|one, next| (*one == zero_sum()) == (*next == zero_sum())) {
-                let blocks = at..at + run.len() as u64;
-                at = blocks.end;
+        self.each_page(|first, mut sums| {
+            let (mut at, mut has_changed) = (first, false);
+            for run in sums.chunk_by_mut(|one, next| (*one == zero_sum()) == (*next == zero_sum()))
+            {
                 if run[0] == zero_sum() {
-                    self.punch_zeros_among(blocks)?;
+                    has_changed |= self.clear_zeros(at, run)?;
                 }
+                at += run.len() as u64;
             }
-            Ok(())
+            if !has_changed {
+                Ok(())
+            } else if sums.iter().all(|sum| *sum == HOLE) {
+                let punched = self.sums.punch(sum_offset(first), (at - first) * SUM_BYTES);
+                punched.map_err(self.sums_failed("release space of"))
+            } else {
+                self.write_sums(first, &sums[..sums.len().min((self.sums_end()? - first) as usize)])
+            }
         })
     }
 
-    /// Other data can have the checksum of zeros, so the blocks are read.
-    fn punch_zeros_among(&self, blocks: Range<u64>) -> Result<(), ChunkError> {
-        let mut are_zero = Vec::new();
-        for first in blocks.clone().step_by((REGION_BYTES / BLOCK) as usize) {
-            let bytes = REGION_BYTES.min((blocks.end - first) * BLOCK);
-            let mut data = Vec::new();
-            self.read_data(&mut data, first * BLOCK, bytes)?;
-            data.resize(bytes as usize, 0);
-            are_zero.extend(data.chunks(BLOCK_BYTES).map(is_zero));
+    /// Clears the checksums of those blocks that are zeros, and returns whether there are any. Other data can have the same
+    /// checksum, so the blocks are read. Only long runs are punched, because each call takes its time.
+    fn clear_zeros(&self, first: u64, sums: &mut [u32]) -> Result<bool, ChunkError> {
+        let (offset, bytes) = (first * BLOCK, sums.len() as u64 * BLOCK);
+        let mut data = Vec::new();
+        self.read_data(&mut data, offset, bytes)?;
+        data.resize(bytes as usize, 0);
+        for (sum, _) in sums.iter_mut().zip(data.chunks(BLOCK_BYTES)).filter(|of| is_zero(of.1)) {
+            *sum = HOLE;
         }
-        let mut first = blocks.start;
-        for run in are_zero.chunk_by(|one, next| one == next) {
-            let count = run.len() as u64;
-            if run[0] {
-                let punched = self.data.punch(first * BLOCK, count * BLOCK);
-                punched.map_err(self.data_failed("release space of"))?;
-                let punched = self.sums.punch(sum_offset(first), count * SUM_BYTES);
-                punched.map_err(self.sums_failed("release space of"))?;
-            }
-            first += count;
+        if bytes >= REGION_BYTES && sums.iter().all(|sum| *sum == HOLE) {
+            self.data.punch(offset, bytes).map_err(self.data_failed("release space of"))?;
         }
-        Ok(())
+        Ok(sums.contains(&HOLE))
     }
 }
