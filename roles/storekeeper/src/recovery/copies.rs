@@ -12,7 +12,8 @@ use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::stores::Replica;
 use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{
-    Alignment, DataAction, DataError, DataOutcome, DataRequest, Forwarded, Mend, checksums,
+    Alignment, DataAction, DataError, DataOutcome, DataRequest, Forwarded, Mend, SnapshotAction,
+    checksums,
 };
 
 use super::Recovery;
@@ -227,7 +228,16 @@ impl Copies<'_> {
         action: DataAction,
         payload: Bytes,
     ) -> Result<(), Failure> {
-        let (replication, request) = (&self.recovery.replication, self.request(action));
+        self.apply(node, self.request(action), payload).await
+    }
+
+    async fn apply(
+        &self,
+        node: NodeId,
+        request: DataRequest,
+        payload: Bytes,
+    ) -> Result<(), Failure> {
+        let replication = &self.recovery.replication;
         let changed = if node == self.me() {
             replication.effects.forget(self.object);
             replication.local.change(&request, &payload).await.map(drop)
@@ -238,7 +248,23 @@ impl Copies<'_> {
                 delivered => delivered.map(drop),
             }
         };
-        changed.map_err(|error| Failure::at(node, error))
+        match changed {
+            // Only a request with marks is refused so. The node has made their truncations.
+            Err(DataError::StaleTruncate { .. }) => Ok(()),
+            changed => changed.map_err(|error| Failure::at(node, error)),
+        }
+    }
+
+    /// Prepares a node that is in sync for the cut to zero that follows these marks, unless it has made that.
+    pub(super) async fn prepare_move(
+        &self,
+        node: NodeId,
+        marks: &[TruncateMark],
+        cut: u64,
+    ) -> Result<(), Failure> {
+        let action = DataAction::Snapshot(SnapshotAction::PrepareMove { cut });
+        let request = DataRequest { truncates: marks.to_vec(), ..self.request(action) };
+        self.apply(node, request, Bytes::new()).await
     }
 
     pub(super) async fn mend(&self, node: NodeId, step: Mend) -> Result<(), Failure> {

@@ -10,6 +10,7 @@
 //! While the ministry does not answer, the object is not levelled.
 
 use ministry_types::limits::FILE_BYTES_MAX;
+use ministry_types::shadows::Shadow;
 use ministry_types::stores::Replica;
 use ministry_types::{NodeId, TruncateMark};
 
@@ -80,11 +81,26 @@ async fn raise(
     let proof = Proof::of_unlogged(copies.object, sequence, &logged);
     if proof.is_none() {
         let marks = marks_up_to(logged.into_marks(), sequence);
+        prepare_moves(copies, &marks).await?;
         for node in behind {
             copies.truncate(*node, &marks).await?;
         }
     }
     Ok(proof)
+}
+
+/// Lets each in-sync member save for these cuts by itself. The member that is ahead may have moved its copy into a shadow,
+/// and then nobody has copied the blocks for the others.
+async fn prepare_moves(copies: Copies<'_>, marks: &[TruncateMark]) -> Result<(), Failure> {
+    for end in 1..marks.len() {
+        let (noticed, cut) = (&marks[..end], marks[end]);
+        if cut.size == 0 && noticed[end - 1].is_notice() && Shadow::current(noticed).is_some() {
+            for node in copies.in_sync() {
+                copies.prepare_move(node, noticed, cut.sequence).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the marks that lead to a sequence. Later ones may remove data that is not saved for a snapshot yet.

@@ -7,19 +7,24 @@
 //! # Invariants
 //!
 //! The new checksum file of the live object is durable under another name before the first rename, and gets its own name
-//! last. While it exists, a start completes the move. A shadow with data is never replaced.
+//! last. While it exists, a start completes the move.
+//!
+//! A prepared object is never cut before its shadow has all its blocks. If a master has begun to copy them meanwhile, the
+//! rest is copied here, because a shadow with data is never replaced.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ministry_types::format::FeatureLevel;
+use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::shadows::Shadow;
 use ministry_types::{InodeId, ObjectId, ShardId, TruncateMark};
 use parking_lot::Mutex;
 
+use super::block_files::{BlockFiles, Placeholder};
 use super::checksums::{BLOCK, HEADER_BYTES, Header, owner_stamp};
 use super::object::{Object, ObjectState, Scope, folder_path, object_path, sync_folder};
-use super::{ChunkError, ChunkStore, Sender};
+use super::{ChunkError, ChunkStore, REGION_BYTES, Sender};
 use crate::disk::Disk;
 
 const FOLDER: &str = "moves";
@@ -27,9 +32,7 @@ const FOLDER: &str = "moves";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Move {
     live: ObjectId,
-    slot: u16,
-    /// The sequence of the shadow.
-    shadow: u64,
+    shadow: Shadow,
     /// The sequence of the cut.
     cut: u64,
 }
@@ -43,17 +46,18 @@ pub(super) struct Moves {
 
 impl Move {
     fn record(self) -> String {
-        let Move { live: ObjectId { inode, shard }, slot, shadow, cut } = self;
-        format!("{FOLDER}/{:016x}.{:04x}.{slot:x}.{shadow:x}.{cut:x}", inode.0, shard.0)
+        let (ObjectId { inode, shard }, mark) = (self.live, self.shadow.mark());
+        let (sequence, size, cut) = (mark.sequence, mark.size, self.cut);
+        format!("{FOLDER}/{:016x}.{:04x}.{sequence:x}.{size:x}.{cut:x}", inode.0, shard.0)
     }
 
     fn parse(name: &str) -> Option<Move> {
         let parts = name.split('.').map(|part| u64::from_str_radix(part, 16).ok());
-        let [inode, shard, slot, shadow, cut] = parts.collect::<Option<Vec<_>>>()?[..] else {
+        let [inode, shard, sequence, size, cut] = parts.collect::<Option<Vec<_>>>()?[..] else {
             return None;
         };
         let live = ObjectId { inode: InodeId(inode), shard: ShardId(shard.try_into().ok()?) };
-        Some(Move { live, slot: slot.try_into().ok()?, shadow, cut })
+        Some(Move { live, shadow: TruncateMark { sequence, size }.shadow()?, cut })
     }
 
     fn next_sums(self) -> String {
@@ -80,7 +84,7 @@ impl Move {
 
     /// Makes the renames that are left.
     fn complete(self, disk: &dyn Disk) -> Result<(), ChunkError> {
-        let (shadow, folder) = (self.live.shadow(self.slot), folder_path(self.live.inode));
+        let (shadow, folder) = (self.live.shadow(self.shadow.slot), folder_path(self.live.inode));
         let [data, sums] = ["data", "sum"].map(|end| format!("{}.{end}", object_path(self.live)));
         let [saved_data, saved_sums] =
             ["data", "sum"].map(|end| format!("{}.{end}", object_path(shadow)));
@@ -91,7 +95,7 @@ impl Move {
             rename(&data, &saved_data)?;
         }
         if !exists(&saved_sums)? && exists(&sums)? {
-            write_header(disk, &sums, shadow, self.shadow)?;
+            write_header(disk, &sums, shadow, self.shadow.sequence)?;
             rename(&sums, &saved_sums)?;
         }
         sync_folder(disk, &folder)?;
@@ -233,15 +237,12 @@ impl ChunkStore {
             punched?;
             self.timed_sync(&object, Scope::Checksums)?;
             let _state = object.state.read();
-            self.moves.add(
-                &*self.disk,
-                Move { live: id, slot: shadow.slot, shadow: shadow.sequence, cut },
-            )
+            self.moves.add(&*self.disk, Move { live: id, shadow, cut })
         })
     }
 
-    /// Makes a prepared move, if the object is about to get the sequence of its cut or a later one. It is empty then, and has
-    /// this sequence. The caller has its turn. After an error that is not fatal, the object still has its data.
+    /// Makes a prepared move, if the object is about to get the sequence of its cut or a later one. The caller has its
+    /// turn, and then gives it that sequence. After an error that is not fatal, the object still has its data.
     pub(super) fn move_if_prepared(
         &self,
         object: &Object,
@@ -250,17 +251,33 @@ impl ChunkStore {
     ) -> Result<(), ChunkError> {
         let prepared = self.moves.prepared.lock().get(&object.id).copied();
         let Some(one) = prepared.filter(|one| one.cut <= sequence) else { return Ok(()) };
-        let target = self.objects.get(object.id.shadow(one.slot));
+        let is_due = |files: &&BlockFiles| {
+            files.defect().is_none()
+                && (one.shadow.sequence..one.cut).contains(&files.truncate_sequence())
+        };
+        if state.files.as_ref().filter(is_due).is_some() {
+            if self.rename_to_shadow(one, state, sequence)? {
+                metrics::counter!("ministry_storage_moved_objects_total").increment(1);
+                self.load(object, state, false)?;
+            } else if let Some(files) = &state.files {
+                self.copy_to_shadow(one, files)?;
+            }
+        }
+        self.moves.cancel(&*self.disk, object.id)
+    }
+
+    /// Returns `false` if the shadow is not vacant. Otherwise the files of the live object are closed.
+    fn rename_to_shadow(
+        &self,
+        one: Move,
+        state: &mut ObjectState,
+        sequence: u64,
+    ) -> Result<bool, ChunkError> {
+        let target = self.objects.get(one.live.shadow(one.shadow.slot));
         target.in_turn(|| {
             let mut saved = target.state.write();
-            let is_due = |made| (one.shadow..one.cut).contains(&made);
-            let files = state.files.as_ref().filter(|files| files.defect().is_none());
-            let Some(files) = files.filter(|files| is_due(files.truncate_sequence())) else {
-                return Ok(());
-            };
-            if !self.is_vacant(&target, &mut saved, one.shadow)? {
-                return Ok(());
-            }
+            let is_vacant = self.is_vacant(&target, &mut saved, one.shadow.sequence)?;
+            let Some(files) = state.files.as_ref().filter(|_| is_vacant) else { return Ok(false) };
             // A repair may have written since the move was prepared.
             files.punch_zeros()?;
             files.handles().sync_data()?;
@@ -274,11 +291,52 @@ impl ChunkStore {
             }
             (*state, *saved) = Default::default();
             self.index.insert(target.id);
-            one.complete(&*self.disk).map_err(ChunkError::into_fatal)?;
-            metrics::counter!("ministry_storage_moved_objects_total").increment(1);
-            self.load(object, state, false)
-        })?;
-        self.moves.cancel(&*self.disk, object.id)
+            one.complete(&*self.disk).map_err(ChunkError::into_fatal).map(|()| true)
+        })
+    }
+
+    /// Durably gives the shadow the blocks that it lacks.
+    fn copy_to_shadow(&self, one: Move, live: &BlockFiles) -> Result<(), ChunkError> {
+        let (target, end) = (one.live.shadow(one.shadow.slot), one.shadow.end.div_ceil(BLOCK));
+        let mut at = 0;
+        while let Some(first) = live.next_used(at)?.filter(|first| *first < end) {
+            at = end.min(first + REGION_BYTES / BLOCK);
+            let mut data = Vec::new();
+            for block in first..at {
+                match live.read(block, block + 1) {
+                    Err(ChunkError::Damaged { .. }) => {
+                        let mut lost = [0; BLOCK_BYTES];
+                        Placeholder::Damaged.fill(target.inode, block, &mut lost);
+                        data.extend(lost);
+                    }
+                    read => data.extend(read?.data),
+                }
+            }
+            match self.save_to_free(target, first * BLOCK, &data, &[one.shadow.own_mark()]) {
+                // Nobody reads this copy of the shadow: it is unusable or removed, or a later one has its slot.
+                Err(
+                    ChunkError::Damaged { .. }
+                    | ChunkError::Purged
+                    | ChunkError::StaleTruncate { .. },
+                ) => return Ok(()),
+                saved => saved?,
+            }
+        }
+        self.sync_scope(target, Scope::Checksums)
+    }
+
+    /// Makes a prepared move before an object is replaced. It may be replaced only because it lacks the cut.
+    pub(super) fn move_before_reset(
+        &self,
+        object: &Object,
+        state: &mut ObjectState,
+    ) -> Result<(), ChunkError> {
+        let Some(one) = self.moves.prepared.lock().get(&object.id).copied() else { return Ok(()) };
+        let loaded = self.load(object, state, false);
+        match loaded.and_then(|()| self.move_if_prepared(object, state, one.cut)) {
+            Err(error @ (ChunkError::Fatal(_) | ChunkError::Device(_))) => Err(error),
+            _ => self.moves.cancel(&*self.disk, object.id),
+        }
     }
 
     /// Returns whether a slot has no data, and no later shadow.

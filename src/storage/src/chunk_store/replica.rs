@@ -93,7 +93,7 @@ impl ChunkStore {
                 if state.purged {
                     return Err(ChunkError::Purged);
                 }
-                self.moves.cancel(&*self.disk, id)?;
+                self.move_before_reset(&object, &mut state)?;
                 self.make_folder(id)?;
                 self.index.insert(id);
                 *state = ObjectState::default();

@@ -60,6 +60,12 @@ impl Saver<'_> {
     /// Saves what the last of these marks removes, which follows its notice. Returns whether the object was moved.
     async fn free_tail(&self, shadow: Shadow, marks: &[TruncateMark]) -> Result<bool, DataError> {
         let (cut, noticed) = marks.split_last().expect("it has a notice and a cut");
+        let given_up =
+            self.blocks.recovery.replication.changes.given_up_of(self.blocks.request.object());
+        // Its levelling completes the cut without a copy.
+        if given_up.iter().any(|change| change.truncates.contains(cut)) {
+            return Err(DataError::Waiting("not all members have made the cut yet".to_owned()));
+        }
         if cut.size == 0 && self.move_object(shadow, marks).await? {
             return Ok(true);
         }
@@ -90,7 +96,7 @@ impl Saver<'_> {
         let prepare = DataAction::Snapshot(SnapshotAction::PrepareMove { cut: cut.sequence });
         match self.change_live(noticed, prepare).await {
             Ok(()) => self.truncate(marks).await.map(|()| true),
-            // A member that has prepared the move makes it only if nothing is saved by then.
+            // A member that has prepared the move keeps what is copied now.
             Err(DataError::NoSpace | DataError::Damaged { .. } | DataError::Disk(_)) => Ok(false),
             Err(error) => Err(error),
         }

@@ -63,15 +63,17 @@ fn a_prepared_move_leaves_the_data_in_one_place_whenever_power_is_lost() {
 }
 
 #[test]
-fn a_prepared_move_replaces_no_saved_block() {
+fn a_prepared_move_only_adds_to_the_blocks_that_are_saved() {
     let shadow = Shadow { sequence: 2, slot: 0, end: 8 * BLOCK };
     let marks = [shadow.mark(), mark(3, NOTICE_SIZE), mark(4, 0)];
     let (store, saved) = (open(&MemoryDisk::default()), pattern(BLOCK_BYTES, 2));
-    store.write(OBJECT, 0, &pattern(BLOCK_BYTES, 1), None, MARKS).unwrap();
+    let mut data = pattern(8 * BLOCK_BYTES, 1);
+    store.write(OBJECT, 0, &data, None, MARKS).unwrap();
     store.prepare_move(OBJECT, &marks[..2], 4).unwrap();
     store.save(OBJECT.shadow(0), 0, &saved, &[shadow.own_mark()]).unwrap();
     store.truncate(OBJECT, &marks).unwrap();
-    assert!(store.read_as_is(OBJECT.shadow(0), 0, BLOCK_BYTES).unwrap().data == saved);
+    data[..BLOCK_BYTES].copy_from_slice(&saved);
+    assert!(store.read_as_is(OBJECT.shadow(0), 0, data.len()).unwrap().data == data);
 }
 
 #[test]

@@ -226,3 +226,34 @@ async fn zeros_that_only_one_member_has_written_are_not_taken_for_saved() {
     bench.stop(0).await;
     bench.assert_whole(&taken, "at a slave").await;
 }
+
+/// After the loss of power, the others go on first, and begin to copy. One of them may have been away during the move.
+#[tokio::test(start_paused = true)]
+async fn no_member_follows_a_move_before_it_has_saved_all() {
+    for (prepared, copied) in [(&[0, 1, 2][..], 4_096), (&[0, 2], 4_096), (&[0, 2], 0)] {
+        let mut bench = Bench::new().await;
+        let taken = bench.take_whole(0);
+        bench.cut_with_notice(0);
+        bench.log_marks();
+        let (object, (cut, noticed)) = (bench.object, bench.marks.split_last().unwrap());
+        let store =
+            |bench: &Bench, member: usize| bench.cluster.stores[&bench.members[member]].clone();
+        for member in prepared {
+            store(&bench, *member).prepare_move(object, noticed, cut.sequence).unwrap();
+        }
+        store(&bench, 2).truncate(object, &bench.marks).unwrap();
+        bench.cut_power(&[0, 1, 2]);
+        bench.launch(&[0, 1]);
+        sleep(6 * REST).await;
+        for member in [0, 1].into_iter().filter(|_| copied > 0) {
+            let (data, marks) = (&taken.bytes[..copied], [taken.shadow.own_mark()]);
+            store(&bench, member).save(object.shadow(0), 0, data, &marks).unwrap();
+        }
+        bench.start(2).await;
+        bench.confirm().await;
+        for member in 0..3 {
+            let saved = store(&bench, member).read_as_is(object.shadow(0), 0, LENGTH).unwrap();
+            assert!(saved.data == taken.bytes, "member {member} of {prepared:?}, after {copied}");
+        }
+    }
+}
