@@ -75,7 +75,7 @@ fn a_follower_does_not_slow_its_pulls() {
         r#"
         head -c 16M /dev/zero > m/t/large; ministryctl stash create :/t s --no-trash
         ministryctl stash sync s --follow > log & follower=$!; soon [ -s log ]
-        for round in {1..6}; do echo $round >> m/t/large; soon cmp -s {s,m/t}/large; sleep 3; done
+        for round in {1..7}; do echo $round >> m/t/large; soon cmp -s {s,m/t}/large; sleep 3; done
         kill $follower; wait $follower"#,
     );
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ministry_types::check::{Link, Probed};
-use ministry_types::trash::TrashShare;
+use ministry_types::trash::{TrashId, TrashShare};
 use ministry_types::volumes::{LabelBatch, LabelState, VolumeId, VolumeSetting, Volumes};
 use ministry_types::{FileKind, InodeId, MapVersion, MinistryId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,8 @@ pub enum VolumeTask {
     MeasureTrash(BTreeSet<VolumeId>),
     /// Takes files out of the trash, unless they expire after this time by now. Since feature level 4.
     EvictTrash(Vec<InodeId>, Timestamp),
+    /// From the minister that evicts these files: the same for their names. Since feature level 4.
+    EvictNames(Vec<TrashId>, Timestamp),
 }
 
 /// The reply to a [`VolumeTask`].

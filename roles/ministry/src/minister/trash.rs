@@ -1,14 +1,15 @@
 //! The minister's part of the trash: what expiry must keep, evictions, and the recall before a restore.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use ministry_namespace::Command;
 use ministry_types::inode_set::InodeSet;
+use ministry_types::trash::TrashId;
 use ministry_types::volumes::VolumeId;
-use ministry_types::{InodeId, Timestamp, mutant};
+use ministry_types::{InodeId, MinistryId, Timestamp, mutant};
 use ministry_wire::minister::Refusal;
-use ministry_wire::volumes::TaskReply;
+use ministry_wire::volumes::{TaskReply, VolumeTask};
 
 use super::Minister;
 use super::state::leases::busy;
@@ -37,19 +38,61 @@ impl Minister {
         files: Vec<InodeId>,
         time: Timestamp,
     ) -> Result<TaskReply, Refusal> {
-        let keys = self.scan(move |namespace, state| {
-            let mut keys = Vec::new();
+        let names = self.scan(move |namespace, state| {
+            let mut names = Vec::new();
             for file in files {
-                keys.extend(namespace.eviction_keys(state, file, EVICTED_AT_ONCE)?);
+                names.extend(namespace.evictable_names(state, file, EVICTED_AT_ONCE)?);
             }
-            Ok(keys)
+            Ok(names)
         });
-        for keys in keys.await?.chunks(EVICTED_AT_ONCE) {
-            self.check_orphan_backlog().map_err(|_| busy())?;
-            let keys = keys.to_vec();
-            self.member.command(&Command::ExpireTrash { epoch: self.epoch, time, keys }).await?;
+        let mut by_owner = BTreeMap::<MinistryId, Vec<TrashId>>::new();
+        for id in names.await? {
+            if let Some(owner) = self.member.context.map.borrow().ownership.owner(id.directory) {
+                by_owner.entry(owner).or_default().push(id);
+            }
+        }
+        for (&owner, all) in &by_owner {
+            for names in all.chunks(EVICTED_AT_ONCE) {
+                // The names go first. One that stayed would be listed for as long as a snapshot keeps its file.
+                let evicted = if owner == self.member.ministry {
+                    self.evict_names(names.to_vec(), time).await
+                } else {
+                    let task = VolumeTask::EvictNames(names.to_vec(), time);
+                    self.call_minister(owner, |node, context| async move {
+                        node.volume_task(context, owner, task).await
+                    })
+                    .await
+                };
+                if evicted.is_err() {
+                    // The next round chooses these files again.
+                    break;
+                }
+                self.check_orphan_backlog().map_err(|_| busy())?;
+                let namespace = self.member.machine.namespace();
+                let keys = names.iter().map(|id| namespace.trash_backlink_key(*id)).collect();
+                self.member
+                    .command(&Command::ExpireTrash { epoch: self.epoch, time, keys })
+                    .await?;
+            }
         }
         Ok(TaskReply::Done)
+    }
+
+    /// Expires names as if it were `time`. Fails if one may be left. Cancel safe.
+    pub(super) async fn evict_names(
+        &self,
+        names: Vec<TrashId>,
+        time: Timestamp,
+    ) -> Result<TaskReply, Refusal> {
+        let namespace = self.member.machine.namespace();
+        let keys = names.iter().map(|id| namespace.trash_name_key(*id)).collect();
+        self.member.command(&Command::ExpireTrash { epoch: self.epoch, time, keys }).await?;
+        let are_gone = self.scan(move |namespace, state| {
+            names
+                .iter()
+                .try_fold(true, |all, id| Ok(all && namespace.is_evicted(state, *id, time)?))
+        });
+        are_gone.await?.then_some(TaskReply::Done).ok_or_else(busy)
     }
 
     /// Returns the bound of the trash of a directory. A client learns only those within its volume. Cancel safe.

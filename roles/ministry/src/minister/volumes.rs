@@ -83,6 +83,7 @@ impl Minister {
             }
             VolumeTask::MeasureTrash(named) => self.measure_trash(&named),
             VolumeTask::EvictTrash(files, time) => Box::pin(self.evict_trash(files, time)).await,
+            VolumeTask::EvictNames(names, time) => Box::pin(self.evict_names(names, time)).await,
             VolumeTask::Dissolve(since, from) => {
                 let found = self
                     .scan(move |namespace, state| namespace.labels_to_dissolve(state, since, from));

@@ -140,20 +140,42 @@ impl Records<'_> {
 }
 
 impl Namespace {
-    /// Returns the keys for [`crate::Command::ExpireTrash`] that take a file out of the trash, at most about `max`.
-    pub fn eviction_keys(
+    /// Returns at most `max` names that a file has in the trash, if it can be evicted.
+    pub fn evictable_names(
         &self,
         state: &dyn KvRead,
         inode: InodeId,
         max: usize,
-    ) -> Result<Vec<Bytes>, KvError> {
-        let (records, mut keys) = (self.records(state), Vec::new());
-        if records.is_evictable(inode)? {
-            for key in records.present(Kind::TrashBacklink, inode, max.div_ceil(2))? {
-                keys.push(Keys::portable(&self.keys.trash(id_of_backlink(&key, inode)?)));
-                keys.push(Keys::portable(&key));
-            }
+    ) -> Result<Vec<TrashId>, KvError> {
+        let records = self.records(state);
+        if !records.is_evictable(inode)? {
+            return Ok(Vec::new());
         }
-        Ok(keys)
+        let backlinks = records.present(Kind::TrashBacklink, inode, max)?;
+        backlinks.iter().map(|key| id_of_backlink(key, inode)).collect()
+    }
+
+    /// Returns the key of a name for [`crate::Command::ExpireTrash`]. It belongs to the owner of the directory.
+    pub fn trash_name_key(&self, id: TrashId) -> Bytes {
+        Keys::portable(&self.keys.trash(id))
+    }
+
+    /// The same for its backlink, which belongs to the owner of the file.
+    pub fn trash_backlink_key(&self, id: TrashId) -> Bytes {
+        Keys::portable(&self.keys.trash_backlink(id))
+    }
+
+    /// Returns whether this ministry knows that a name is not in the trash with an expiry up to this time.
+    pub fn is_evicted(
+        &self,
+        state: &dyn KvRead,
+        id: TrashId,
+        time: Timestamp,
+    ) -> Result<bool, KvError> {
+        let records = self.records(state);
+        let name = records.read::<TrashedName>(&self.keys.trash(id))?;
+        Ok(name.is_none_or(|name| name.expires > time)
+            && !records.has_frozen([&id.directory])?
+            && !records.is_remote(id.directory)?)
     }
 }
