@@ -28,7 +28,7 @@ fn settings_move_to_another_cluster_and_a_mistake_changes_nothing() {
         mkdir -p m/db/used; fails_with 'needs an empty directory' apply "$file"; rm -r m/db
         mkdir m/db; ministryctl snapshot create :/ one; fails_with 'is in a snapshot' apply "$file" --dry-run
         ministryctl snapshot delete :/ one; rmdir m/db
-        sed 's/min_replicas = 2/min_replicas = 4/' "$file" > wrong; fails_with 'needs 4 storage nodes' apply wrong --dry-run
+        sed '/^replicas = 4/,+1 s/min_replicas = .*/min_replicas = 4/' "$file" > wrong; fails_with 'needs 4 storage nodes' apply wrong --dry-run
         plan=$(apply "$file" --dry-run | grep -v 'nothing was changed')
         is "$(ministryctl settings export)$(ls m/)" "$empty"
         is "$(apply "$file" | grep -v 'are applied')" "$plan"; says 'has all these' apply "$file"

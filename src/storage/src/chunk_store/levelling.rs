@@ -269,7 +269,13 @@ impl ChunkStore {
         data: &[u8],
         block_checksums: Option<&[u32]>,
     ) -> Result<Written, ChunkError> {
-        self.write_from(object, offset, data, block_checksums, Sender::Refills, Room::AboveReserve)
+        let write =
+            |room| self.write_from(object, offset, data, block_checksums, Sender::Refills, room);
+        // The other members may have used their reserve for it.
+        match object.inode.is_shadow() && self.allows_moves() {
+            true => self.borrowing_if_full(data.len(), write),
+            false => write(Room::AboveReserve),
+        }
     }
 
     /// Returns the length of an object's data file, or 0 if there is none.

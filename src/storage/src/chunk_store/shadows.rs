@@ -88,16 +88,25 @@ impl ChunkStore {
         data: &[u8],
         marks: &[TruncateMark],
     ) -> Result<(), ChunkError> {
-        match self.save(id, offset, data, marks) {
+        self.borrowing_if_full(data.len(), |room| self.save_in(id, offset, data, marks, room))
+    }
+
+    /// Makes a write of so many bytes, and repeats it in the reserve if the disk is full.
+    pub(super) fn borrowing_if_full<T>(
+        &self,
+        bytes: usize,
+        write: impl Fn(Room) -> Result<T, ChunkError>,
+    ) -> Result<T, ChunkError> {
+        match write(Room::AboveReserve) {
             // A disk that copies on write frees an extent only as a whole, so the reserve would not come back.
             Err(ChunkError::NoSpace) if !self.disk.copies_on_write() => {}
-            saved => return saved,
+            written => return written,
         }
         let (_only_one, usage) = (self.borrowing.lock(), self.usage()?);
-        if usage.available_for_freeing() < data.len() as u64 {
+        if usage.available_for_freeing() < bytes as u64 {
             return Err(ChunkError::NoSpace);
         }
-        self.save_in(id, offset, data, marks, Room::Granted)
+        write(Room::Granted)
     }
 
     /// Makes holes of a range of any length.

@@ -187,8 +187,10 @@ impl Saver<'_> {
         // The members have voted on a shadow before it is merged.
         if source == request.object() {
             // The shadow too: if this change is given up, the members get the master's blocks of it.
-            let confirm = |object| confirmation::blocks(recovery, since, request, object, &unsaved);
-            Box::pin(try_join(confirm(source), confirm(target))).await?;
+            let confirm = |object, of| confirmation::blocks(recovery, since, request, object, of);
+            // Before a cut, also what it has: the master may be the only member that has made a move.
+            let of_shadow = if saving == Saving::All { &unsaved[..] } else { ranges };
+            Box::pin(try_join(confirm(source, &unsaved), confirm(target, of_shadow))).await?;
         }
         let (mut extents, mut payload) = (Vec::new(), Vec::new());
         for lacking in unsaved {

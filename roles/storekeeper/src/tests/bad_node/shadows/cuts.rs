@@ -257,3 +257,32 @@ async fn no_member_follows_a_move_before_it_has_saved_all() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shadow_that_only_the_master_has_whole_does_not_count_as_saved() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take_whole(0);
+    let (shadow, marks) = (bench.object.shadow(0), [taken.shadow.own_mark()]);
+    let stores = [0, 1, 2].map(|member| bench.cluster.stores[&bench.members[member]].clone());
+    for (store, length) in stores.iter().zip([1 << 20, 4_096, 4_096]) {
+        store.save(shadow, 0, &taken.bytes[..length], &marks).unwrap();
+    }
+    bench.cut_with_notice(0);
+    bench.confirm().await;
+    for store in stores {
+        assert!(store.read_as_is(shadow, 0, LENGTH).unwrap().data == taken.bytes);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_missed_a_cut_on_full_disks_returns() {
+    let mut bench = Bench::large().await;
+    let taken = bench.take_whole(0);
+    bench.fill_disks();
+    bench.stop(2).await;
+    bench.cut_with_notice(0);
+    bench.confirm().await;
+    bench.start(2).await;
+    bench.cluster.assert_members_equal();
+    bench.assert_whole(&taken, "returned").await;
+}
