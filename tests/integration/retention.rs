@@ -130,21 +130,25 @@ fn a_cut_under_a_snapshot_needs_no_space_and_one_to_zero_copies_nothing() {
         fails_with 'No space' dd if=/dev/urandom of=m/other/ballast bs=1M oflag=sync"#,
     );
     let nodes = [0, 1, 2].map(|node| cluster.running(node).id());
-    // The bytes that the process has given to the disk's cache, for file data and for its logs.
+    // All that the process has written, also to its logs and its sockets.
     let written = |node: u32| -> u64 {
         let counts = std::fs::read_to_string(format!("/proc/{node}/io")).unwrap();
-        counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).unwrap()
+        counts.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap()
     };
     let moved = |node| cluster.metric(node, "ministry_storage_moved_objects_total");
     let objects = |name| cluster.objects_of(cluster.mount(0).join(name).metadata().unwrap().ino());
     let (dump, before) = (objects("v/dump"), nodes.map(written));
     run(&cluster, ": > m/v/dump");
-    wait::until_true(MINUTE, "all objects are moved", || {
-        (0..3).map(moved).sum::<f64>() as usize == dump.len()
+    wait::until_true(MINUTE, "all objects are empty", || {
+        dump.iter().all(|object| object.metadata().is_ok_and(|found| found.len() == 0))
     });
     let grown = [0, 1, 2].map(|node| written(nodes[node]) - before[node]);
     println!("the nodes have written {grown:?} bytes for {} objects", dump.len());
     assert!(grown.iter().all(|bytes| *bytes < 1 << 20), "{grown:?}");
+    assert!(before.iter().all(|bytes| *bytes > mib << 20), "the count misses file data");
+    wait::until_true(MINUTE, "the moves are counted", || {
+        (0..3).map(moved).sum::<f64>() as usize == dump.len()
+    });
     run(&cluster, "truncate -s 5000 m/v/half; : > m/v/changed");
     wait::until_true(MINUTE, "the other files are cut", || {
         let mut all = objects("v/half").into_iter().chain(objects("v/changed"));

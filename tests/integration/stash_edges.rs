@@ -53,6 +53,7 @@ fn a_repository_keeps_its_objects_until_its_pack_arrives_and_is_not_removed_unas
         git init -q s/repo; touch s/other; for n in {1..150}; do head -c 4K /dev/urandom > s/repo/$n; done
         git -C s/repo add .; git -C s/repo commit -qm one; rm s/repo/*; ministryctl stash create :/t s --no-trash
         mv s/repo repo; fails_with --max-delete sync; mv repo s; sync
+        mkdir loose; mv s/repo/.git/objects/?? loose; fails_with --max-delete sync; mv loose/* s/repo/.git/objects; sync
         ministryctl quota set :/t --bytes 1M; git -C s/repo gc -q; fails sync; git -C m/t/repo fsck
         ministryctl quota set :/t --bytes 9M; sync; same s m/t"#,
     );

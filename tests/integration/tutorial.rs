@@ -115,6 +115,11 @@ first=$(sed -n 's/^snapshot \(.*\) saved/\1/p' ~/backup.log)
 kill $writer; wait $writer || true
 rm -r $files/*; systemctl start ministry-backup
 [[ $(ministryctl backup list) == *current* && $(ministryctl snapshot list) != *backup-* ]]
+# With the code 3, restic says that it has stored a state without some files.
+mkdir ~/failing; printf '#!/bin/sh\n%s "$@" && [ "$1" != backup ] || exit 3\n' "$(command -v restic)" > ~/failing/restic
+chmod +x ~/failing/restic; complete=$(restic snapshots --json --tag ministry)
+if PATH=~/failing:$PATH systemctl start ministry-backup; then false; fi
+[[ $(restic snapshots --json --tag ministry) == "$complete" && $(restic snapshots --json) == *incomplete* ]]
 on desk; ministryctl umount ~/mnt/team
 on node1; ministryctl umount $files
 for node in node{1..3}; do on $node; systemctl stop ministryd; rm -rf ~/{var,.config}; done

@@ -9,15 +9,19 @@
 //!
 //! While the ministry does not answer, the object is not levelled.
 
+use std::ops::Range;
+
 use ministry_types::limits::FILE_BYTES_MAX;
 use ministry_types::shadows::Shadow;
 use ministry_types::stores::Replica;
-use ministry_types::{NodeId, TruncateMark};
+use ministry_types::{NodeId, ObjectId, TruncateMark};
+use ministry_wire::data::Unfinished;
 
 use super::copies::Copies;
 use super::destruction;
 use super::failure::Failure;
 use crate::disk::proof::{Proof, Registered};
+use crate::replication::Replication;
 
 /// Returns the proof with which a member that has the sequence `theirs` can step back to that of the master. `None`: the
 /// master has made the truncations instead.
@@ -81,24 +85,56 @@ async fn raise(
     let proof = Proof::of_unlogged(copies.object, sequence, &logged);
     if proof.is_none() {
         let marks = marks_up_to(logged.into_marks(), sequence);
-        prepare_moves(copies, &marks).await?;
+        let shadows = prepare_moves(copies, &marks).await?;
+        let mut made = Ok(());
         for node in behind {
-            copies.truncate(*node, &marks).await?;
+            if made.is_ok() {
+                made = copies.truncate(*node, &marks).await;
+            }
         }
+        for shadow in shadows {
+            compare_again(copies, shadow).await?;
+        }
+        made?;
     }
     Ok(proof)
 }
 
-/// Lets each in-sync member save for these cuts by itself. The member that is ahead may have moved its copy into a shadow,
-/// and then nobody has copied the blocks for the others.
-async fn prepare_moves(copies: Copies<'_>, marks: &[TruncateMark]) -> Result<(), Failure> {
+/// Lets each in-sync member save for these cuts by itself, and returns their shadows. The member that is ahead may have moved
+/// its copy into a shadow, and then nobody has copied the blocks for the others.
+async fn prepare_moves(
+    copies: Copies<'_>,
+    marks: &[TruncateMark],
+) -> Result<Vec<ObjectId>, Failure> {
+    let mut shadows = Vec::new();
     for end in 1..marks.len() {
         let (noticed, cut) = (&marks[..end], marks[end]);
-        if cut.size == 0 && noticed[end - 1].is_notice() && Shadow::current(noticed).is_some() {
+        if let Some(shadow) = Shadow::current(noticed)
+            && cut.size == 0
+            && noticed[end - 1].is_notice()
+        {
             for node in copies.in_sync() {
                 copies.prepare_move(node, noticed, cut.sequence).await?;
             }
+            shadows.push(copies.object.shadow(shadow.slot));
         }
+    }
+    Ok(shadows)
+}
+
+/// Records that a shadow has changed at the in-sync members alone. A returning member may have been compared before.
+async fn compare_again(copies: Copies<'_>, shadow: ObjectId) -> Result<(), Failure> {
+    let (Replication { view, groups, changes, .. }, pg) =
+        (&*copies.recovery.replication, copies.pg());
+    let Range { start, end } = Unfinished::LISTED_PURGE;
+    let change = Unfinished { inode: shadow.inode, start, end, truncates: Vec::new() };
+    changes.order(pg, vec![change], view.standing(pg)).complete(true, view.standing(pg));
+    let members = groups.slaves_for_levelling(pg, copies.since);
+    for node in members.into_iter().filter(|node| !copies.is_in_sync(*node)) {
+        groups
+            .refused(shadow, node, copies.since)
+            .await
+            .map_err(|error| Failure::at(node, error))?;
     }
     Ok(())
 }

@@ -36,10 +36,12 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX};
+use ministry_types::stores::Replica;
 use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark, mutant};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use tokio::time::{Instant, timeout_at};
 
+use super::copies::Copies;
 use super::failure::Failure;
 use super::levelling::Levelling;
 use super::purpose::Purpose;
@@ -82,6 +84,10 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
         let object = ObjectId { inode, shard: replication.view.range(pg).shard };
         let purpose = Purpose::Interrupted { ranges: ranges.clone(), truncates };
         let members = || replication.groups.slaves_for_levelling(pg, since);
+        // Its marks would create it at all members, and so use up the reserve of disks that have refused it.
+        if inode.is_shadow() && is_nowhere(Copies { recovery, since, object }, &members()).await {
+            return Ok(0);
+        }
         let levelling = Levelling::new(recovery, since, object, purpose, None);
         let levelled = levelling.run(&ranges, members).await;
         levelled.map_err(|failure| (inode, failure))
@@ -112,6 +118,15 @@ pub(super) async fn take_over(recovery: &Recovery, pg: PgId, since: Epoch) {
     replication.groups.serve(pg, since);
     tracing::debug!(%pg, epoch = %since, changes = interrupted.changes.len(),
         milliseconds = begun.elapsed().as_millis() as u64, "took over the placement group");
+}
+
+/// Returns whether neither this node nor these members have files of an object.
+async fn is_nowhere(copies: Copies<'_>, members: &[NodeId]) -> bool {
+    let is_absent = |(_, copy): &(NodeId, Replica)| *copy == Replica::Absent;
+    !copies.recovery.replication.local.knows(copies.object)
+        && Box::pin(copies.survey(members))
+            .await
+            .is_ok_and(|found| found.len() > members.len() && found.iter().all(is_absent))
 }
 
 /// Returns the interrupted byte ranges of each file, and the newest truncations that the requests had

@@ -312,7 +312,7 @@ impl ChunkStore {
                     read => data.extend(read?.data),
                 }
             }
-            match self.save_to_free(target, first * BLOCK, &data, &[one.shadow.own_mark()]) {
+            match self.save(target, first * BLOCK, &data, &[one.shadow.own_mark()]) {
                 // Nobody reads this copy of the shadow: it is unusable or removed, or a later one has its slot.
                 Err(
                     ChunkError::Damaged { .. }

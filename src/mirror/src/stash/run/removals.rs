@@ -210,7 +210,7 @@ impl Run<'_> {
             }
         }
         for (repository, count) in loose {
-            routine += if self.is_whole_repository(repository).await? { count } else { 0 };
+            routine += if self.is_packed_repository(repository).await? { count } else { 0 };
         }
         if count == 0 {
             return Ok(self.removals.get_mut().held == 0);
@@ -226,16 +226,17 @@ impl Run<'_> {
         ))
     }
 
-    /// Returns whether both sides have the parts of a repository that git never removes.
-    async fn is_whole_repository(&self, repository: &Path) -> Result<bool> {
-        let parts = ["HEAD", "objects/pack"].map(|part| repository.join(part));
+    /// Returns whether both sides still have a repository, and one has a pack of it.
+    async fn is_packed_repository(&self, repository: &Path) -> Result<bool> {
+        let (head, mut has_pack) = ([repository.join("HEAD")], false);
         for side in Side::BOTH {
-            if !self.sides.stat_all(side, &parts).await?.iter().all(|of| matches!(of, Ok(Some(_))))
-            {
+            if !matches!(self.sides.stat_all(side, &head).await?[..], [Ok(Some(_))]) {
                 return Ok(false);
             }
+            let packs = self.sides.tree(side).list(&repository.join("objects/pack")).await;
+            has_pack |= packs.is_ok_and(|names| !names.is_empty());
         }
-        Ok(true)
+        Ok(has_pack)
     }
 
     async fn remove_directory(&self, path: &Path) -> Result<()> {

@@ -286,3 +286,52 @@ async fn a_member_that_has_missed_a_cut_on_full_disks_returns() {
     bench.cluster.assert_members_equal();
     bench.assert_whole(&taken, "returned").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_that_finds_no_room_takes_none() {
+    let mut bench = Bench::new().await;
+    bench.take_whole(0);
+    bench.fill_disks();
+    for disk in (0..3).map(|member| bench.disk(member)) {
+        let room = disk.usage().unwrap().available_for_freeing();
+        disk.open("more", true).unwrap().unwrap().reserve(0, room).unwrap();
+    }
+    bench.cut_with_notice(0);
+    bench.begin_cut().await;
+    sleep(REST).await;
+    assert!(bench.cluster.stores.values().all(|store| !store.knows(bench.object.shadow(0))));
+}
+
+/// A returning member is compared in the shadow before the others have made the move that it has made.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_moved_first_ends_with_the_whole_shadow() {
+    let mut bench = Bench::new().await;
+    let taken = bench.take_whole(0);
+    bench.cut_with_notice(0);
+    bench.log_marks();
+    let (object, (cut, noticed)) = (bench.object, bench.marks.split_last().unwrap());
+    let store = |bench: &Bench, member: usize| bench.cluster.stores[&bench.members[member]].clone();
+    (0..3).for_each(|member| {
+        store(&bench, member).prepare_move(object, noticed, cut.sequence).unwrap()
+    });
+    store(&bench, 2).truncate(object, &bench.marks).unwrap();
+    bench.cut_power(&[0, 1, 2]);
+    bench.launch(&[0, 1]);
+    sleep(6 * REST).await;
+    for member in [0, 1] {
+        let marks = [taken.shadow.own_mark()];
+        store(&bench, member).save(object.shadow(0), 0, &taken.bytes[..4_096], &marks).unwrap();
+    }
+    // The ministry is silent at first, so the live object waits, and the shadow does not.
+    bench.cluster.files.lock().insert(object.inode, None);
+    bench.launch(&[2]);
+    sleep(REST).await;
+    bench.log_marks();
+    sleep(3 * REST).await;
+    bench.cluster.until_whole().await;
+    bench.confirm().await;
+    for member in 0..3 {
+        let saved = store(&bench, member).read_as_is(object.shadow(0), 0, LENGTH).unwrap();
+        assert!(saved.data == taken.bytes, "member {member}");
+    }
+}
