@@ -115,10 +115,10 @@ pub fn purge(scene: &Scene, _: &mut SmallRng) -> bool {
 pub fn overflow_trash(scene: &Scene, random: &mut SmallRng) -> bool {
     let (seed, mount) = (u64::from(random.random::<u32>()), scene.any_mount(random));
     let (path, version) =
-        (format!("data/bounded-{seed}"), |number| tree::bytes(seed + number, 200 << 10));
+        (format!("data/bounded-{seed}"), |number| tree::bytes(seed + number, 600 << 10));
     let [new, file] = ["new", "file"].map(|name| mount.join(&path).join(name));
     fs::create_dir(mount.join(&path)).unwrap();
-    scene.ctl(&format!("trash set --fs-path /{path} --keep 1d --max-bytes 300K")).ok();
+    scene.ctl(&format!("trash set --fs-path /{path} --keep 1d --max-bytes 1M")).ok();
     for number in 0..4 {
         fs::write(&new, version(number)).unwrap();
         fs::rename(&new, &file).unwrap();
