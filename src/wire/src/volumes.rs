@@ -85,4 +85,6 @@ pub enum TaskReply {
     },
     /// What the last scan has found of each volume, without its nested ones.
     Trash(BTreeMap<VolumeId, TrashShare>),
+    /// Some names of [`VolumeTask::EvictNames`] stay, because they expire later: the last at this time. Since feature level 4.
+    ExpiresLater(Timestamp),
 }

@@ -130,8 +130,8 @@ pub fn overflow_trash(scene: &Scene, random: &mut SmallRng) -> bool {
     scene.ctl(&format!("trash restore --fs-path /{path}/file")).ok();
     assert!(fs::read(&file).unwrap() == version(3), "{path} has kept another version");
     fs::remove_file(&file).unwrap();
-    scene.ctl(&format!("trash purge --fs-path /{path}")).ok();
     fs::remove_dir(mount.join(&path)).unwrap();
+    scene.ctl(&format!("trash purge --fs-path /{path}")).ok();
     true
 }
 

@@ -54,16 +54,7 @@ impl Minister {
         for (&owner, all) in &by_owner {
             for names in all.chunks(EVICTED_AT_ONCE) {
                 // The names go first. One that stayed would be listed for as long as a snapshot keeps its file.
-                let evicted = if owner == self.member.ministry {
-                    self.evict_names(names.to_vec(), time).await
-                } else {
-                    let task = VolumeTask::EvictNames(names.to_vec(), time);
-                    self.call_minister(owner, |node, context| async move {
-                        node.volume_task(context, owner, task).await
-                    })
-                    .await
-                };
-                if evicted.is_err() {
+                if self.evict_names_of_files(owner, names, time).await.is_err() {
                     // The next round chooses these files again.
                     break;
                 }
@@ -78,7 +69,45 @@ impl Minister {
         Ok(TaskReply::Done)
     }
 
-    /// Expires names as if it were `time`. Fails if one may be left. Cancel safe.
+    /// Expires the names of the backlinks that expire up to `time`. Cancel safe.
+    async fn evict_names_of_files(
+        &self,
+        owner: MinistryId,
+        names: &[TrashId],
+        time: Timestamp,
+    ) -> Result<(), Refusal> {
+        let names = names.to_vec();
+        let reply = self.evict_names_at(owner, names.clone(), time).await?;
+        let TaskReply::ExpiresLater(later) = reply else { return Ok(()) };
+        // The removal of a tree writes a name after its backlink. A file that was removed again has a later backlink too.
+        let of_same_removal = self.scan(move |namespace, state| {
+            let mut same = Vec::new();
+            for id in names {
+                let expiry = namespace.trash_backlink_expiry(state, id)?;
+                same.extend(expiry.is_some_and(|at| at <= time).then_some(id));
+            }
+            Ok(same)
+        });
+        self.evict_names_at(owner, of_same_removal.await?, later).await.map(drop)
+    }
+
+    async fn evict_names_at(
+        &self,
+        owner: MinistryId,
+        names: Vec<TrashId>,
+        time: Timestamp,
+    ) -> Result<TaskReply, Refusal> {
+        if owner == self.member.ministry {
+            return self.evict_names(names, time).await;
+        }
+        let task = VolumeTask::EvictNames(names, time);
+        self.call_minister(owner, |node, context| async move {
+            node.volume_task(context, owner, task).await
+        })
+        .await
+    }
+
+    /// Expires names as if it were `time`. Fails if one that is due may be left. Cancel safe.
     pub(super) async fn evict_names(
         &self,
         names: Vec<TrashId>,
@@ -87,12 +116,20 @@ impl Minister {
         let namespace = self.member.machine.namespace();
         let keys = names.iter().map(|id| namespace.trash_name_key(*id)).collect();
         self.member.command(&Command::ExpireTrash { epoch: self.epoch, time, keys }).await?;
-        let are_gone = self.scan(move |namespace, state| {
-            names
-                .iter()
-                .try_fold(true, |all, id| Ok(all && namespace.is_evicted(state, *id, time)?))
+        let left = self.scan(move |namespace, state| {
+            let mut latest = None;
+            for id in names {
+                let expiry = namespace.trash_name_expiry(state, id)?;
+                if expiry.is_some_and(|at| at <= time)
+                    || !namespace.has_trash_name_here(state, id)?
+                {
+                    return Ok(None);
+                }
+                latest = latest.max(expiry);
+            }
+            Ok(Some(latest.map_or(TaskReply::Done, TaskReply::ExpiresLater)))
         });
-        are_gone.await?.then_some(TaskReply::Done).ok_or_else(busy)
+        left.await?.ok_or_else(busy)
     }
 
     /// Returns the bound of the trash of a directory. A client learns only those within its volume. Cancel safe.

@@ -165,17 +165,27 @@ impl Namespace {
         Keys::portable(&self.keys.trash_backlink(id))
     }
 
-    /// Returns whether this ministry knows that a name is not in the trash with an expiry up to this time.
-    pub fn is_evicted(
+    /// Returns when a name expires, if it is in the trash.
+    pub fn trash_name_expiry(
         &self,
         state: &dyn KvRead,
         id: TrashId,
-        time: Timestamp,
-    ) -> Result<bool, KvError> {
+    ) -> Result<Option<Timestamp>, KvError> {
+        Ok(self.records(state).read::<TrashedName>(&self.keys.trash(id))?.map(|name| name.expires))
+    }
+
+    /// The same for its backlink.
+    pub fn trash_backlink_expiry(
+        &self,
+        state: &dyn KvRead,
+        id: TrashId,
+    ) -> Result<Option<Timestamp>, KvError> {
+        self.records(state).read(&self.keys.trash_backlink(id))
+    }
+
+    /// Returns whether the record of a name is in this ministry alone, if there is one.
+    pub fn has_trash_name_here(&self, state: &dyn KvRead, id: TrashId) -> Result<bool, KvError> {
         let records = self.records(state);
-        let name = records.read::<TrashedName>(&self.keys.trash(id))?;
-        Ok(name.is_none_or(|name| name.expires > time)
-            && !records.has_frozen([&id.directory])?
-            && !records.is_remote(id.directory)?)
+        Ok(!records.has_frozen([&id.directory])? && !records.is_remote(id.directory)?)
     }
 }
