@@ -58,6 +58,16 @@ fn older_versions_leave_a_trash_first_and_then_the_oldest_removals_of_all_minist
 }
 
 #[test]
+fn an_evicted_file_of_a_removed_tree_is_not_listed_although_a_snapshot_keeps_it() {
+    let script = r#"
+        mkdir -p m/t/tree; ministryctl trash set :/t --keep 1d
+        dd if=/dev/urandom of=m/t/tree/file bs=1M count=2 conv=fsync; ministryctl snapshot create :/t before
+        ministryctl rm :/t/tree; soon keeps :/t /t/tree/file
+        ministryctl trash set :/t --max-bytes 1M; soon keeps :/t ''"#;
+    story(&Cluster::light(1), &[TRASH, script].concat()).ok();
+}
+
+#[test]
 fn a_restored_file_no_longer_counts_against_the_bound() {
     let script = r#"
         mkdir -p m/t/{a/many,b}; ministryctl ministry split :/t/b --wait; ministryctl trash set :/t --keep 1d --max-bytes 60M
