@@ -116,7 +116,7 @@ kill $writer; wait $writer || true
 rm -r $files/*; systemctl start ministry-backup
 [[ $(ministryctl backup list) == *current* && $(ministryctl snapshot list) != *backup-* ]]
 # With the code 3, restic says that it has stored a state without some files.
-mkdir ~/failing; printf '#!/bin/sh\n%s "$@" && [ "$1" != backup ] || exit 3\n' "$(command -v restic)" > ~/failing/restic
+mkdir ~/failing; printf '#!/bin/sh\n%s "$@" || exit 3\n[ "$1" != backup ] || exit 3\n' "$(command -v restic)" > ~/failing/restic
 chmod +x ~/failing/restic; complete=$(restic snapshots --json --tag ministry)
 if PATH=~/failing:$PATH systemctl start ministry-backup; then false; fi
 [[ $(restic snapshots --json --tag ministry) == "$complete" && $(restic snapshots --json) == *incomplete* ]]
