@@ -62,8 +62,8 @@ fn an_evicted_file_of_a_removed_tree_is_not_listed_although_a_snapshot_keeps_it(
     let script = r#"
         mkdir -p m/t/tree; ministryctl trash set :/t --keep 1d
         dd if=/dev/urandom of=m/t/tree/file bs=1M count=2 conv=fsync; ministryctl snapshot create :/t before
-        ministryctl rm :/t/tree; soon keeps :/t /t/tree/file
-        ministryctl trash set :/t --max-bytes 1M; soon keeps :/t ''"#;
+        ministryctl rm :/t/tree; soon keeps :/t '/t/tree /t/tree/file'
+        ministryctl trash set :/t --max-bytes 1M; soon keeps :/t /t/tree"#;
     story(&Cluster::light(1), &[TRASH, script].concat()).ok();
 }
 
