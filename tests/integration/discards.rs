@@ -85,7 +85,7 @@ fn a_restore_of_one_changed_byte_sends_one_block() {
 fn a_forced_restore_replaces_a_file_that_is_being_written() {
     let script = r#"
         head -c 32M /dev/urandom | tee m/file > old; ministryctl snapshot create :/ one
-        (exec 3<> m/file; until [ -e stop ]; do echo x >&3; done) & differs() { ! cmp -s old m/file; }; soon differs
+        (exec 3<> m/file; until [ -e stop ]; do echo x >&3; done) & soon exits 1 cmp -s old m/file
         ministryctl snapshot restore :/file one --force; touch stop; wait; cmp old m/file"#;
     story(&Cluster::light(1), script).ok();
 }
