@@ -88,7 +88,8 @@ pub fn reads(scale: &Scale) -> Result<Vec<Value>> {
         }
         let files = if scale.quick { 20_000 } else { 50_000 };
         let directories = rig.populate(&[InodeId::ROOT], files)?;
-        let clients = rig.clients()?;
+        // A cache would fetch whole directories after some misses, and then answer by itself.
+        let clients = rig.clients_with(Caching::None)?;
         rig.limit()?;
         let callers = Callers::look_up(rig.runtime.handle(), &clients, &directories);
         // The minister names its clerks when it has measured the load.
