@@ -129,6 +129,19 @@ async fn a_copy_does_not_miss_a_truncation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeated_copy_within_a_file_takes_none_of_its_own_gap() {
+    let (race, size) = (Race::start().await, SIZE as u64);
+    let (other, _) = race.cluster.client().await;
+    let grow = SetAttributes { size: Some(size + 20_001), ..SetAttributes::default() };
+    let caller = root();
+    let (grown, copied) = tokio::join!(
+        race.cluster.before_next_rights(other.setattr(&caller, race.file.inode(), grow)),
+        race.client.copy_range((&race.file, size - 10_000), (&race.file, size + 20_000), 20_000),
+    );
+    assert_eq!((grown.map(drop), copied), (Ok(()), Ok(10_000)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_synced_overwrite_does_not_miss_a_truncation() {
     let runs = [(2, 100), (1, CUT - 100)];
     let race = Race::start().await;

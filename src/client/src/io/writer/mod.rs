@@ -391,7 +391,7 @@ impl Writer {
         reader: &Arc<Reader>,
         (source, from): (&FileHandle, u64),
         (target, to): (&FileHandle, u64),
-        length: u64,
+        mut length: u64,
         deadline: Instant,
     ) -> Result<u64, FsError> {
         let mut backoff = Backoff::new();
@@ -400,7 +400,8 @@ impl Writer {
             let access = reader.access_rules().files;
             let (found, inline) =
                 self.metadata.content(&source.caller, source.inode(), access).await?;
-            let length = length.min(found.size.saturating_sub(from)).min(COPY_BYTES_MAX);
+            // It never grows again, because an attempt within one file can have extended the source.
+            length = length.min(found.size.saturating_sub(from)).min(COPY_BYTES_MAX);
             if length == 0 {
                 return Ok(0);
             }
