@@ -60,6 +60,7 @@ fn dependencies_point_in_one_direction() {
         ("transport", &["types", "wire"]),
         ("namespace", &["types"]),
         ("storage", &["types", "telemetry"]),
+        ("cold", &["types"]),
         ("telemetry", &["types"]),
         ("report", &["types", "wire"]),
         ("check", &["types", "wire", "transport"]),
@@ -80,6 +81,7 @@ fn dependencies_point_in_one_direction() {
                 "roles-ministry",
                 "roles-president",
                 "roles-storekeeper",
+                "cold",
             ],
         ),
         (
@@ -89,6 +91,7 @@ fn dependencies_point_in_one_direction() {
         (
             "roles-president",
             &[
+                "cold",
                 "types",
                 "wire",
                 "transport",
@@ -103,6 +106,7 @@ fn dependencies_point_in_one_direction() {
         (
             "roles-ministry",
             &[
+                "cold",
                 "types",
                 "wire",
                 "transport",
@@ -113,7 +117,10 @@ fn dependencies_point_in_one_direction() {
                 "roles-government",
             ],
         ),
-        ("roles-storekeeper", &["types", "wire", "transport", "storage", "raft", "roles-common"]),
+        (
+            "roles-storekeeper",
+            &["types", "wire", "transport", "storage", "cold", "raft", "roles-common"],
+        ),
         ("client", &["types", "wire", "transport", "namespace", "telemetry"]),
         ("mirror", &["types", "client"]),
         (

@@ -18,7 +18,7 @@ use rand::seq::IndexedRandom;
 
 pub use self::actions::Action;
 use self::actions::{
-    cluster, coordination, data, feed, mirror, mounts, names, snapshots, trash, volumes,
+    cluster, cold, coordination, data, feed, mirror, mounts, names, snapshots, trash, volumes,
 };
 use self::stage::{Actor, MOUNTS, Stage, client_id};
 use crate::run::Run;
@@ -36,13 +36,16 @@ pub fn nodes(seed: u64) -> usize {
     if seed.is_multiple_of(4) { 4 } else { 3 }
 }
 
-pub fn play(run: &mut Run, seed: u64) -> Option<()> {
+pub fn play(run: &mut Run, seed: u64, has_tier: bool) -> Option<()> {
     run.come_up().then_some(())?;
     // After a failure it has open files, which only their hosts can drop.
     let stage = &mut *ManuallyDrop::new(Stage::new(run, seed)?);
     configure(stage)?;
-    let weights =
-        Vec::from_iter(Action::ALL.iter().map(|of| (*of, of.draw_weight(&mut stage.rng))));
+    if has_tier {
+        cold::begin(stage)?;
+    }
+    let actions = Action::ALL.iter().filter(|of| has_tier || !of.needs_tier());
+    let weights = Vec::from_iter(actions.map(|of| (*of, of.draw_weight(&mut stage.rng))));
     let (turn, open_for) = (stage.one_of([3, 10, 40]), stage.one_of([1, 4, 16]));
     trace::note(format_args!("weights: {weights:?}"));
     for number in 0..ACTIONS {
@@ -130,6 +133,9 @@ fn finish(stage: &mut Stage<'_>) -> Option<()> {
     cluster::check(stage)?;
     snapshots::delete_all(stage)?;
     trash::purge_below(stage, top)?;
+    if stage.run.routing().tiers.were_used() {
+        cold::end(stage)?;
+    }
     mounts::unmount(stage, Actor::OPERATOR.mount)?;
     stage.until("the migrations end", |run| run.routing().migrations.is_empty())?;
     stage.run.check_tree().then_some(())?;

@@ -51,6 +51,7 @@ mod run;
 mod scenarios;
 mod shelf;
 mod straggler;
+mod tier;
 mod trace;
 mod transactions;
 mod trees;
@@ -922,6 +923,16 @@ fn generated_actions_agree_with_the_model() {
         assert!(missed.is_empty(), "no seed has carried out these actions: {missed:?}");
         assert!(sum["reads at slaves"] > 0, "no reads have spread over the replicas");
     }
+}
+
+#[test]
+fn programs_notice_nothing_of_cold_data() {
+    play_seeds(Scenario::ColdData, 12);
+}
+
+#[test]
+fn a_faulty_tier_gives_no_wrong_byte_and_delays_no_hot_one() {
+    play(Scenario::ColdFiles);
 }
 
 #[test]

@@ -461,6 +461,7 @@ impl Run {
     /// Checks the invariants that must always hold.
     fn look(&mut self) {
         self.world.look();
+        crate::tier::check_deletions(self);
         self.world.replicas.ownership(|ownership| ownership.check_leases());
         for number in 0..node_count() {
             let id = self.world.id(number);

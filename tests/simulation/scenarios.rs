@@ -9,6 +9,7 @@ mod capabilities;
 mod clerks;
 mod clocks;
 mod clones;
+mod cold_files;
 mod cold_trees;
 mod coordination;
 mod first_reads;
@@ -86,6 +87,10 @@ const PEACE: u64 = 10_000;
 pub enum Scenario {
     /// Nothing is fixed: the [`generator`] draws calls and faults.
     Generated,
+    /// The same, always with a tier.
+    ColdData,
+    /// See [`cold_files`].
+    ColdFiles,
     /// The minister is partitioned from its clerks; the president reaches all of them.
     LostQuorum,
     /// Orders are slow, and there are many ministries to monitor; no node fails.
@@ -273,8 +278,10 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 93] = [
+    const ALL: [Scenario; 95] = [
         Scenario::Generated,
+        Scenario::ColdData,
+        Scenario::ColdFiles,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -373,6 +380,8 @@ impl Scenario {
     pub fn name(self) -> &'static str {
         match self {
             Scenario::Generated => "generated",
+            Scenario::ColdData => "cold-data",
+            Scenario::ColdFiles => "cold-files",
             Scenario::LostQuorum => "lost-quorum",
             Scenario::SlowOrders => "slow-orders",
             Scenario::DamagedStates => "damaged-states",
@@ -471,7 +480,7 @@ impl Scenario {
     /// Returns the number of its nodes.
     pub fn nodes(self, seed: u64) -> usize {
         match self {
-            Scenario::Generated => generator::nodes(seed),
+            Scenario::Generated | Scenario::ColdData => generator::nodes(seed),
             Scenario::BadNode => bad_node::nodes(seed),
             Scenario::Harms | Scenario::Outages | Scenario::LostSyncReply => 3,
             _ => NODES_MIN,
@@ -486,7 +495,9 @@ impl Scenario {
     /// Runs the scenario. Returns `false` if a phase did not complete.
     pub fn play(self, run: &mut Run, seed: u64) -> bool {
         match self {
-            Scenario::Generated => generator::play(run, seed).is_some(),
+            Scenario::Generated => generator::play(run, seed, seed % 3 == 2).is_some(),
+            Scenario::ColdData => generator::play(run, seed, true).is_some(),
+            Scenario::ColdFiles => cold_files::play(run).is_some(),
             Scenario::LostQuorum => lost_quorum(run),
             Scenario::SlowOrders => slow_orders(run),
             Scenario::DamagedStates => recoveries::damaged_states(run),

@@ -49,6 +49,7 @@ use tokio::task::JoinHandle;
 use crate::network::{HostId, Link, Network, address};
 use crate::replicas::{Replicas, WatchedKv};
 use crate::right_copies::RightCopies;
+use crate::tier::{self, SharedTier};
 use crate::trace;
 
 /// How long the removed open files of a silent client are kept.
@@ -134,6 +135,8 @@ pub struct World {
     pub replicas: Replicas,
     /// The bytes of files that some disk must have.
     pub right_copies: RightCopies,
+    /// The tier of cold data.
+    pub tier: Arc<SharedTier>,
     /// The load that work puts on the nodes that start from now on. It takes no time.
     pub costs: CostModel,
     /// The limit of leased inodes that a fifth of these nodes have.
@@ -190,6 +193,7 @@ impl World {
             network,
             replicas: Replicas::default(),
             right_copies: RightCopies::default(),
+            tier: Arc::default(),
             costs: CostModel::default(),
             few_leases: 64,
             level: FeatureLevel::SUPPORTED,
@@ -464,6 +468,8 @@ impl World {
             log: NodeLog::Memory(machine.log.clone()),
             spool: Arc::new(machine.spool.clone()),
             chunks,
+            shelves: self.tier.shelves(),
+            entropy: tier::entropy(seed),
             threads: Threads::InPlace,
             raft: Settings { compaction: COMPACTION, ..Settings::simulation(seed) },
             recovery,
@@ -677,6 +683,11 @@ impl World {
     /// Returns the state store of a running node.
     pub fn state(&self, number: usize) -> Option<&Arc<WatchedKv>> {
         self.machines[number].watched.as_ref()
+    }
+
+    /// Returns the store of a running node.
+    pub fn chunks(&self, number: usize) -> &ChunkStore {
+        self.machines[number].chunks.as_ref().expect("the node is running")
     }
 
     /// Returns the bytes of a file on the disk of a running node, with these truncations.

@@ -13,6 +13,7 @@ use ministry_types::migration::{
 use ministry_types::placement::GroupChange;
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::retention::RetentionChange;
+use ministry_types::tiers::TierChange;
 use ministry_types::{
     ClientId, ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Term,
     Timestamp,
@@ -320,6 +321,8 @@ pub enum Order {
     Certificates(RegisterOrder),
     /// Replaces the certificate authority.
     Authority(AuthorityOrder),
+    /// Changes the tiers, or the policy of a volume.
+    Tier(TierChange),
 }
 
 /// An order about the register of certificates. It leaves no history.
@@ -450,6 +453,7 @@ impl Order {
             Order::Snapshot(_) => "snapshot",
             Order::Retention(_) => "retention",
             Order::Authority(_) => "authority",
+            Order::Tier(_) => "tier",
             Order::Certificates(_) => "certificates",
             Order::Retire { .. } => "retire",
             Order::SetLevel { .. } => "level",

@@ -21,6 +21,7 @@ mod snapshots;
 mod spreads;
 #[cfg(test)]
 mod tests;
+mod tiers;
 mod tokens;
 mod volumes;
 
@@ -36,6 +37,7 @@ use ministry_types::pools::Pools;
 use ministry_types::retention::Retention;
 use ministry_types::revival::Revival;
 use ministry_types::snapshots::Snapshots;
+use ministry_types::tiers::Tiers;
 use ministry_types::upgrade::Upgrade;
 use ministry_types::volumes::Volumes;
 use ministry_types::{
@@ -113,6 +115,8 @@ pub struct Government {
     pub(super) grants: Arc<Grants>,
     #[serde(skip)]
     retention: Arc<Retention>,
+    #[serde(skip)]
+    tiers: Arc<Tiers>,
     #[serde(skip)]
     register: Arc<register::Register>,
     #[serde(skip)]
@@ -276,6 +280,7 @@ impl Government {
             Order::Snapshot(order) => reply(self.change_snapshots(order, time)),
             Order::Retention(change) => reply(self.change_retention(*change, time)),
             Order::Certificates(order) => reply(self.change_register(order, time)),
+            Order::Tier(change) => reply(self.change_tiers(change)),
             Order::Authority(order) => reply(self.change_authority(order, time)),
             Order::BeginChore(new) => reply(self.begin_chore(new, time)),
         }

@@ -42,6 +42,7 @@ pub mod stored_state;
 mod twins;
 mod view;
 
+pub use ministry_cold as cold;
 pub use ministry_roles_common::{activity, capabilities, clock, load};
 use ministry_roles_common::{disconnect, disk_room, disk_space, snapshot};
 pub use ministry_roles_government as government;

@@ -39,6 +39,7 @@ use tokio::task::JoinSet;
 use crate::clock::{Clock, ClusterClock};
 use crate::clock_exchange::compare_clocks;
 use crate::cluster_log::ClusterLog;
+use crate::cold::{Entropy, Shelves};
 use crate::contacts::Contacts;
 use crate::discovery::Discovery;
 use crate::disk_space::DiskSpace;
@@ -57,7 +58,7 @@ use crate::rotation::Rotator;
 use crate::services::ServiceRouter;
 use crate::state_sizes::StateSizes;
 use crate::status::StatusSource;
-use crate::storekeeper::{Storekeeper, Threads};
+use crate::storekeeper::{ColdEnvironment, Storekeeper, Threads};
 pub use crate::view::NodeView;
 use crate::{state_compaction, twins};
 
@@ -87,6 +88,10 @@ pub struct Parts {
     pub chunks: Arc<ChunkStore>,
     /// Storage for the history of the balancer.
     pub history: Arc<dyn Disk>,
+    /// Storage for cold data.
+    pub shelves: Shelves,
+    /// Random bytes for the ids and keys of cold data.
+    pub entropy: Entropy,
     /// Threads for access to chunks.
     pub threads: Threads,
     /// Settings of the Raft groups.
@@ -175,7 +180,13 @@ impl Node {
         let log = ClusterLog { me, clock: Arc::new(ClusterClock::new(clock)), group, machine };
         let clock = Arc::clone(&log.clock) as Arc<dyn Clock>;
 
-        let governed = Arc::clone(&log.machine);
+        let (governed, tiered) = (Arc::clone(&log.machine), Arc::clone(&log.machine));
+        let cold = ColdEnvironment {
+            ledger: crate::registry::ledger(peers.clone(), log.map()),
+            tiers: Arc::new(move || Arc::clone(tiered.government().tiers())),
+            shelves: Arc::clone(&parts.shelves),
+            entropy: Arc::clone(&parts.entropy),
+        };
         let storekeeper = Arc::new(Storekeeper::new(
             me,
             Arc::clone(&chunks),
@@ -188,6 +199,7 @@ impl Node {
                 sizing: parts.sizing,
                 departures: Arc::new(move |pg, node| governed.government().departure(pg, node)),
                 registry: crate::registry::at_ministers(peers.clone(), log.map()),
+                cold,
             },
             Arc::new(move |reason: &str| fatal.report(reason)),
         ));
@@ -211,6 +223,7 @@ impl Node {
             clerk_reads: parts.clerk_reads,
             client_slices: Arc::clone(&client_slices),
             disk: Arc::clone(&disk),
+            shelves: Arc::clone(&parts.shelves),
         };
         let replicas = Arc::new(Replicas::new(context, groups.clone(), Arc::clone(&kv)));
         let usage = KnownUsage::default();
@@ -257,6 +270,8 @@ impl Node {
             balancer: Arc::clone(&status.balancer),
             volumes: Arc::clone(&status.volumes),
             snapshots: Arc::clone(&status.snapshots),
+            shelves: parts.shelves,
+            entropy: parts.entropy,
             founding: parts.founding,
             recovery: parts.recovery,
         };

@@ -16,7 +16,7 @@ use tarpc::client::RpcError;
 use tarpc::context::Context;
 use tokio::sync::watch;
 
-use crate::storekeeper::{Registered, Registry};
+use crate::storekeeper::{Ledger, Registered, Registry};
 
 /// Returns the registry of a node with this map.
 pub fn at_ministers(peers: Peers, map: watch::Receiver<Arc<ClusterMap>>) -> Registry {
@@ -25,6 +25,22 @@ pub fn at_ministers(peers: Peers, map: watch::Receiver<Arc<ClusterMap>>) -> Regi
         async move {
             let owner = owner?;
             if inode.is_shadow() { owner.shadow(inode).await } else { owner.file(inode).await }
+        }
+        .boxed()
+    })
+}
+
+/// Returns the ledger of cold data for a node with this map.
+pub fn ledger(peers: Peers, map: watch::Receiver<Arc<ClusterMap>>) -> Ledger {
+    Arc::new(move |request| {
+        let owner = Owner::of(&peers, &map.borrow(), request.inode);
+        async move {
+            let owner = owner?;
+            let ministry = owner.ministry;
+            let asked = owner.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
+                node.cold_ledger(context, ministry, request).await
+            });
+            asked.await.ok()?.ok()
         }
         .boxed()
     })

@@ -89,6 +89,7 @@ pub use recovery::{Departures, Registry};
 use recovery::{Recovery, leftovers, master_tasks, recount, scrub};
 use replication::view::ClusterView;
 use replication::{Replication, announcements, contacts};
+pub use serve::cold::{ColdEnvironment, Ledger};
 use serve::memory::MemoryBounds;
 use serve::{Serving, connection};
 use tasks::Tasks;
@@ -116,6 +117,8 @@ pub struct Environment {
     pub departures: Departures,
     /// What the ministries have logged about files.
     pub registry: Registry,
+    /// The records and the tiers of cold data.
+    pub cold: ColdEnvironment,
 }
 
 impl Storekeeper {
@@ -154,7 +157,8 @@ impl Storekeeper {
     ) -> Storekeeper {
         // The node follows the cluster log, so a hint that the map is outdated is not needed.
         let router = DataRouter::new(Arc::clone(&streams), map.clone(), Arc::default());
-        let Environment { recovery: settings, clock, departures, registry, .. } = environment;
+        let Environment { recovery: settings, clock, departures, registry, cold, threads, .. } =
+            environment;
         let tasks = Tasks::default();
         let view = ClusterView::new(me, Incarnation(streams.incarnation()), map);
         let replication = Replication::new(tasks.clone(), view, local, streams);
@@ -165,7 +169,8 @@ impl Storekeeper {
             departures,
             registry,
         );
-        let serving = Serving::new(tasks.clone(), Arc::clone(&recovery), router, memory);
+        let serving =
+            Serving::new(tasks.clone(), Arc::clone(&recovery), (cold, threads), router, memory);
         // Shown before the first write waits.
         metrics::gauge!("ministry_storekeeper_waiting").increment(0);
         let keeping = Arc::clone(&recovery);

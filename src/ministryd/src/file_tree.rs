@@ -31,6 +31,7 @@ use ministry_check::paths::{NoPath, Paths};
 use ministry_roles::node::Node;
 use ministry_storage::chunk_store::{data_path, object_of_file};
 use ministry_types::check::{BATCH, Probe, Probed};
+use ministry_types::cold::is_marked;
 use ministry_types::government::ClusterMap;
 use ministry_types::settings::NodeSettings;
 use ministry_types::{NodeId, ObjectId};
@@ -181,7 +182,10 @@ impl FileTree {
         let is_unknown = matches!(file, Probed::Unknown | Probed::Unreadable);
         let mut wanted =
             Wanted { object: self.chunks.join(data_path(object)), links: Vec::new(), is_unknown };
-        let Some(file) = file.facts() else { return wanted };
+        // `cp` would take the holes of cold segments for zeros.
+        let Some(file) = file.facts().filter(|of| !is_marked(of.truncate_sequence)) else {
+            return wanted;
+        };
         let parts = map.objects_of(object.inode, 0..file.chunks.unwrap_or(0));
         for link in file.backlinks.iter().filter(|_| parts.contains(&object)) {
             match paths.get(*link).map(|path| self.top.join(OsString::from_vec(path))) {

@@ -226,6 +226,8 @@ async fn start(
         spool: Arc::new(stores.spool),
         chunks: Arc::new(stores.chunks),
         history: Arc::new(RealDisk::new(&folder.path)),
+        shelves: ministry_roles::cold::no_shelves(),
+        entropy: ministry_roles::cold::system_entropy(),
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),
         recovery: settings.recovery,

@@ -342,6 +342,7 @@ impl Work<'_> {
             Command::Revival { step, .. } => self.revive(step)?,
             Command::Volume { step, .. } => return self.change_volumes(step),
             Command::Snapshot { step, .. } => return self.change_snapshots(step),
+            Command::Cold { inode, step, .. } => return self.change_cold(*inode, step),
             Command::Suspension { session, step, .. } => {
                 return self.change_suspension(*session, step);
             }
@@ -362,7 +363,10 @@ impl Work<'_> {
             Command::ReleaseOrphans { end, open, .. } => self.release_orphans(*end, open)?,
             Command::TruncatesDone { done, .. } => {
                 for (inode, sequence) in done {
-                    self.confirm_cuts(*inode, *sequence)?;
+                    // Otherwise the minister confirms them again.
+                    if self.store_cuts(*inode)? {
+                        self.confirm_cuts(*inode, *sequence)?;
+                    }
                 }
             }
             Command::PurgesDone { inodes, .. } => {

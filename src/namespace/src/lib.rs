@@ -23,12 +23,14 @@
 //! | `posix/` | names, attributes, content and permissions |
 //! | `sessions/` | what the ministry keeps for a client: replay slots, unlogged writes, journals, suspensions |
 //! | `volumes/` | trees with settings of their own: usage, trash, snapshots, the change feed, grants |
+//! | `cold/` | the records of data that is in a tier |
 //! | `ministries/` | transactions, migrations, revivals and checks |
 //! | `pending_work` | finds background work |
 //! | `legacy` | reads the formats of release 880a9c3 |
 //! | `apply` | the entry point |
 
 mod apply;
+mod cold;
 mod legacy;
 mod locks;
 mod ministries;
@@ -41,6 +43,7 @@ mod volumes;
 #[cfg(test)]
 mod tests;
 
+pub use cold::{Garbage, GarbageRow, HotSegment, QuietFile, SegmentRow};
 pub use locks::lock_lease::LeasedLocks;
 pub use locks::{FileLocks, LockCount};
 pub use ministries::migration::{ExportedPart, InodePage, Selection, SelectionLimits};
@@ -61,8 +64,9 @@ pub use sessions::unlogged::{
 pub use state::change_set::ChangeSet;
 pub use state::claims::Claim;
 pub use state::command::{
-    Command, CommandReply, Commit, CommitRecord, DecodeError, FeedStep, MigrationStep, RemovalStep,
-    RequestKey, RevivalStep, Revived, SnapshotStep, SuspensionStep, TransactionStep, VolumeStep,
+    ColdStep, Command, CommandReply, Commit, CommitRecord, DecodeError, FeedStep, MigrationStep,
+    Moment, RemovalStep, RequestKey, RevivalStep, Revived, SnapshotStep, SuspensionStep,
+    TransactionStep, VolumeStep,
 };
 pub use state::frozen::FrozenBatch;
 pub use state::leases::{Affected, Covered, Recorder};

@@ -115,6 +115,9 @@ impl FeatureLevel {
     /// The cluster log has a register of certificates, and its history has the value of each setting.
     pub const REGISTER: FeatureLevel = FeatureLevel(4);
 
+    /// Quiet data can move to tiers.
+    pub const TIERS: FeatureLevel = FeatureLevel(4);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

@@ -14,6 +14,7 @@ use crate::migration::{BatchNumber, Migration, Remainder};
 use crate::retention::Retention;
 use crate::revival::Revival;
 use crate::snapshots::Snapshots;
+use crate::tiers::Tiers;
 use crate::volumes::Volumes;
 use crate::{InodeId, MinistryId, NodeId, Timestamp};
 
@@ -44,6 +45,8 @@ pub struct Routing {
     pub snapshots: Arc<Snapshots>,
     /// The bounds of trashes, and the holds on snapshots.
     pub retention: Arc<Retention>,
+    /// The tiers, and the volumes that use them.
+    pub tiers: Arc<Tiers>,
 }
 
 /// Why a migration has ended.

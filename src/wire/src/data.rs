@@ -29,6 +29,7 @@ use ministry_types::{
 };
 use serde::de::DeserializeOwned;
 
+use crate::cold::ColdAction;
 use crate::trace::TraceId;
 use serde::{Deserialize, Serialize};
 
@@ -137,6 +138,11 @@ impl DataRequest {
             _ => &[],
         };
         std::iter::once(self.inode).chain(others.iter().copied())
+    }
+
+    /// Returns the sequence of its newest truncate mark, or 0.
+    pub fn truncate_sequence(&self) -> u64 {
+        self.truncates.last().map_or(0, |mark| mark.sequence)
     }
 
     /// Returns the object that the request is about.
@@ -359,6 +365,8 @@ pub enum DataAction {
         /// member itself is asked what it was writing, or has lost.
         left: Option<Epoch>,
     },
+    /// An action for cold data.
+    Cold(ColdAction),
 }
 
 /// The data requests for snapshots.
@@ -633,6 +641,7 @@ impl DataAction {
             DataAction::Complete => "complete",
             DataAction::Witness { .. } => "witness",
             DataAction::Snapshot(action) => action.word(),
+            DataAction::Cold(action) => action.word(),
         }
     }
 
@@ -641,6 +650,7 @@ impl DataAction {
         match self {
             DataAction::Mend(Mend::ForgetRemovals)
             | DataAction::Missed { .. }
+            | DataAction::Cold(_)
             | DataAction::Snapshot(
                 SnapshotAction::Fingerprint(_)
                 | SnapshotAction::PrepareMove { .. }
@@ -691,6 +701,7 @@ impl DataAction {
             | DataAction::Witness { .. }
             | DataAction::Flush { .. } => false,
             DataAction::Snapshot(action) => !action.is_read(),
+            DataAction::Cold(action) => action.bytes().is_some(),
         }
     }
 
@@ -775,6 +786,8 @@ pub enum DataOutcome {
     ClosedBy(Option<Incarnation>),
     /// A number of bytes on the disk.
     Measured(u64),
+    /// The master goes on with an order. The minister repeats it, to hear of its end.
+    Pending,
 }
 
 /// The error of a data request.

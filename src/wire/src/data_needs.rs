@@ -58,6 +58,7 @@ impl DataRequest {
             | DataAction::Mend(_)
             | DataAction::Complete
             | DataAction::Witness { .. }
+            | DataAction::Cold(_)
             | DataAction::Remember => None,
         }
     }

@@ -15,6 +15,7 @@ pub mod authority;
 pub mod checkup;
 pub mod clerks;
 pub mod codec;
+pub mod cold;
 pub mod data;
 pub mod data_needs;
 pub mod feed;

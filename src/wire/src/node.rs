@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ministry_types::check::{Probe, Probed};
+use ministry_types::cold::{LedgerReply, LedgerRequest};
 use ministry_types::feed::{Ascent, Publication};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
@@ -466,4 +467,9 @@ pub trait Node {
     async fn rotation_step() -> u64;
     /// Returns the bytes that snapshots keep at this node's ministers and masters, if it has measured them. Since wire version 33.
     async fn snapshot_bytes() -> Option<u64>;
+    /// From a master of file data to a minister: changes or reads the records of cold segments. Since wire version 33.
+    async fn cold_ledger(
+        ministry: MinistryId,
+        request: LedgerRequest,
+    ) -> Result<LedgerReply, Refusal>;
 }

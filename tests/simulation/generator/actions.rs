@@ -5,6 +5,7 @@
 
 mod attributes;
 pub mod cluster;
+pub mod cold;
 pub mod coordination;
 pub mod data;
 pub mod feed;
@@ -115,6 +116,15 @@ actions! {
     CutUnderSnapshot: 5, snapshots::cut;
     HoldSnapshot: 2, snapshots::hold;
     DeleteSnapshot: 7, snapshots::delete;
+    Cool: 14, cold::cool;
+    ColdUnderSnapshots: 12, cold::change_under_snapshots;
+    CutAroundThaw: 3, cold::cut_around_thaw;
+    CoolInOwnDirectory: 3, cold::cool_in_own_directory;
+    HarmCold: 4, cold::harm;
+    TierOutage: 4, cold::outage;
+    CarelessTier: 3, cold::careless_tier;
+    CloneBeats: 2, cold::clone_beats;
+    Heat: 3, cold::heat;
 }
 
 impl Action {
@@ -122,6 +132,10 @@ impl Action {
     pub(super) fn draw_weight(self, rng: &mut SmallRng) -> u32 {
         let least = u32::from(matches!(self, Action::Mkdir | Action::Create));
         self.usual_weight() * rng.random_range(least..4)
+    }
+
+    pub(super) fn needs_tier(self) -> bool {
+        self as usize >= Action::Cool as usize
     }
 
     /// Returns the name under which a run counts it.

@@ -176,6 +176,7 @@ impl Government {
             Order::Balance(order) => self.balance.describe(order),
             Order::Snapshot(order) => self.describe_snapshots(order)?,
             Order::Retention(change) => self.describe_retention(*change)?,
+            Order::Tier(change) => self.describe_tiers(change)?,
             Order::Authority(order) => self.describe_authority(order),
             Order::Volume(order) => self.describe_volumes(order),
             Order::CommitBatch { .. }

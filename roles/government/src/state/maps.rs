@@ -68,6 +68,7 @@ impl Government {
             volumes: self.volumes.clone(),
             spreads: self.spreads().clone(),
             snapshots: self.snapshots.clone(),
+            tiers: self.tiers.clone(),
             retention: self.retention.clone(),
             level: self.level,
             folder_level: self.folder_level(),

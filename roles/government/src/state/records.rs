@@ -35,6 +35,7 @@ const SNAPSHOTS: u8 = b'f';
 const RETENTION: u8 = b'w';
 const REGISTER: u8 = b'i';
 const ROTATION: u8 = b'x';
+const TIERS: u8 = b'y';
 /// With the number of the group. All other records have the number 0.
 const GROUP: u8 = b'p';
 
@@ -60,6 +61,7 @@ impl Government {
             volumes: or_default(get(VOLUMES)?)?,
             snapshots: or_default(get(SNAPSHOTS)?)?,
             retention: or_default(get(RETENTION)?)?,
+            tiers: or_default(get(TIERS)?)?,
             register: or_default(get(REGISTER)?)?,
             rotation: or_default(get(ROTATION)?)?,
             grants: or_default(get(GRANTS)?)?,
@@ -131,6 +133,7 @@ impl Government {
             if_changed(VOLUMES, &self.volumes, Some(&stored.volumes)),
             if_changed(ROTATION, &self.rotation, Some(&stored.rotation)),
             if_changed(SNAPSHOTS, &self.snapshots, Some(&stored.snapshots)),
+            if_changed(TIERS, &self.tiers, Some(&stored.tiers)),
             if_changed(UPGRADE, &self.upgrade, old.map(|old| &old.upgrade)),
             if_changed(HOST_NAMES, &self.host_names, old.map(|old| &old.host_names)),
             if_changed(BALANCE, &self.balance, old.map(|old| &old.balance)),

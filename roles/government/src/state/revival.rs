@@ -1,11 +1,13 @@
 //! The order that revives ministries and the cluster log. See `docs/design/revival.md`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::INODE_RANGES_AHEAD;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::revival::{Fork, Revival};
+use ministry_types::tiers::Pause;
 use ministry_types::{LogIndex, MapVersion, MinistryId, NodeId, Term};
 
 use super::Government;
@@ -40,6 +42,7 @@ impl Government {
 
     pub(super) fn revive(&mut self, order: &RevivalOrder) -> Result<(), String> {
         self.check_revival(order)?;
+        Arc::make_mut(&mut self.tiers).pause(Pause::Revival);
         for node in &order.lost {
             self.revoke(&node.to_string());
             self.retire(*node);

@@ -43,6 +43,9 @@ impl Government {
             return Err("the volume has snapshots or a schedule: see 'ministryctl snapshot list'"
                 .to_owned());
         }
+        if self.tiers.policies().contains_key(&id) {
+            return Err("the volume has a policy for tiers: remove that first".to_owned());
+        }
         let mut settings = self.volumes.get(id).into_iter().flat_map(|of| of.settings.iter());
         match settings
             .find(|setting| *setting != VolumeSetting::Feed(true))
@@ -102,6 +105,7 @@ impl Government {
         table.version = now;
         self.volumes = Arc::new(table);
         self.prune_retention();
+        Arc::make_mut(&mut self.tiers).prune(&self.volumes);
         Ok(())
     }
 

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ministry_cold::Shelves;
 use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed};
 use ministry_roles_common::clock::Clock;
@@ -61,6 +62,8 @@ pub struct ReplicaContext {
     pub data: Arc<DataStreams>,
     /// Connections for other calls to nodes.
     pub peers: Peers,
+    /// The tiers, for the deletion of garbage.
+    pub shelves: Shelves,
     /// Free space on this node's disk.
     pub disk: Arc<DiskSpace>,
     /// Threads for reading the whole state.

@@ -89,6 +89,8 @@ async fn start_at(log: &MemoryLog, kv: Arc<dyn Kv>, level: FeatureLevel) -> Node
         spool: Arc::new(MemorySpool::default()),
         chunks: Arc::new(ChunkStore::open(Arc::new(MemoryDisk::default()), options).unwrap()),
         history: Arc::new(MemoryDisk::default()),
+        shelves: crate::cold::no_shelves(),
+        entropy: crate::cold::system_entropy(),
         threads: Threads::InPlace,
         raft: Settings::simulation(1),
         recovery: RecoverySettings::default(),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_types::check::{Probe, Probed};
+use ministry_types::cold::{LedgerReply, LedgerRequest};
 use ministry_types::feed::{Ascent, Publication};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeProfile;
@@ -316,6 +317,16 @@ impl Node for NodeService {
     ) -> Result<Vec<Shadow>, Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         Box::pin(async { replica.await_minister().await?.checks.shadows(file).await }).await
+    }
+
+    async fn cold_ledger(
+        self,
+        _: Context,
+        ministry: MinistryId,
+        request: LedgerRequest,
+    ) -> Result<LedgerReply, Refusal> {
+        let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
+        Box::pin(async { replica.await_minister().await?.cold.ledger(request).await }).await
     }
 
     async fn is_announced(

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ministry_cold::{Entropy, Shelves};
 use ministry_roles_government::cluster_log::ClusterLog;
 use ministry_types::ClusterId;
 use ministry_types::settings::RecoverySettings;
@@ -37,6 +38,10 @@ pub struct PresidentContext {
     pub volumes: Arc<VolumeManager>,
     /// Decides about snapshots.
     pub snapshots: Arc<SnapshotManager>,
+    /// The tiers of cold data.
+    pub shelves: Shelves,
+    /// Gives the names of their beats.
+    pub entropy: Entropy,
     /// Set if this node was started to found a cluster.
     pub founding: Option<Founding>,
     /// How long to wait for nodes that are away.

@@ -83,6 +83,7 @@ impl President {
         let _polling = AbortOnDropHandle::new(polling);
         let _succession = AbortOnDropHandle::new(tokio::spawn(succession::run(Arc::clone(&node))));
         let _links = AbortOnDropHandle::new(tokio::spawn(link_probes::run(Arc::clone(&node))));
+        let _beats = AbortOnDropHandle::new(tokio::spawn(super::beats::run(Arc::clone(&node))));
         let _trashes =
             AbortOnDropHandle::new(tokio::spawn(Arc::clone(&node.volumes).bound_trashes()));
         tracing::info!(term = %node.log.group.status().term, "this node is president");

@@ -1,6 +1,7 @@
 //! Polls the nodes, logs the decisions as orders, and carries these out.
 
 pub(crate) mod batches;
+pub(crate) mod beats;
 pub(crate) mod context;
 pub(crate) mod control_loop;
 pub(crate) mod gauges;

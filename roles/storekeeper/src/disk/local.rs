@@ -9,6 +9,7 @@
 //! After a fatal error of the chunk store, no request gets a reply. The hook ends the process, and
 //! a restart finds out what is on the disk.
 
+mod cold;
 mod destruction;
 pub mod handover;
 mod replica;
@@ -255,6 +256,10 @@ impl Local {
             }
             DataAction::Snapshot(action) => {
                 self.change_for_snapshot(request, action.clone(), payload.clone()).await
+            }
+            DataAction::Cold(action) => {
+                self.change_for_tier(object, action.clone(), payload.clone()).await?;
+                Ok(DataOutcome::Done)
             }
             DataAction::Mend(step) => {
                 self.mend(request, step.clone()).await.map(|()| DataOutcome::Done)

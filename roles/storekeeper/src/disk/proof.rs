@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use ministry_types::cold::Segment;
 use ministry_types::government::ClusterMap;
 use ministry_types::stores::Replica;
 use ministry_types::{NodeId, ObjectId, TruncateMark};
@@ -127,6 +128,11 @@ impl Proof {
     pub fn of_sole_member(object: ObjectId, map: &ClusterMap) -> Option<Proof> {
         let group = map.pgs.get(map.pools.group_of(object))?;
         Proof::given(group.members.len() == 1, object, "the group has one member")
+    }
+
+    /// The ministry has logged that a tier has a segment. The proof covers only the bytes of that one, and no repair uses it.
+    pub fn of_cold(object: ObjectId, segment: &Segment) -> Option<Proof> {
+        Proof::given(segment.is_in_tier(), object, "a tier has the segment")
     }
 
     /// The request is the order of a minister, or of a master that has a proof. Clients cannot send these.

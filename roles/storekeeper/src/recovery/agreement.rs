@@ -52,3 +52,15 @@ pub async fn prove(
     disputes::note(copies, epoch, bytes, None).await;
     Ok(Some(proof).filter(|_| !found.repaired.contains(&view.me)))
 }
+
+/// Ends a dispute within these bytes, because all in-sync members have just got them from a tier.
+pub async fn forget_dispute(
+    recovery: &Recovery,
+    since: Epoch,
+    object: ObjectId,
+    bytes: Range<u64>,
+) {
+    let copies = Copies { recovery, since, object };
+    disputes::note(copies, recovery.replication.view.standing(copies.pg()).epoch, bytes, None)
+        .await;
+}

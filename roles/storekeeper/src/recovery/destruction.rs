@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use ministry_types::shadows::Shadow;
+use ministry_wire::cold::ColdAction;
 use ministry_wire::data::{Alignment, DataAction, Mend, SnapshotAction};
 
 use super::copies::Copies;
@@ -33,6 +34,12 @@ pub fn discard_shadow(proof: Proof, shadow: Shadow) -> DataAction {
 pub fn free_merged(proof: Proof, bytes: Range<u64>) -> DataAction {
     note(proof, "freeing merged blocks");
     DataAction::Snapshot(SnapshotAction::Free(bytes))
+}
+
+/// Returns the order to remove the blocks of a segment that is in a tier.
+pub fn clear_cold(proof: Proof, bytes: Range<u64>) -> DataAction {
+    note(proof, "clearing a cold segment");
+    DataAction::Cold(ColdAction::Clear(bytes))
 }
 
 /// Returns the alignment that makes a returning member remove its copy.

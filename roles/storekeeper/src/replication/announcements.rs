@@ -15,13 +15,15 @@ use futures::future::join_all;
 use ministry_transport::data_stream::DataStreamError;
 use ministry_types::government::NodeCondition;
 use ministry_types::{Epoch, NodeId, PgId};
-use ministry_wire::data::{DataAction, DataRequest};
+use ministry_wire::data::{DataAction, DataError, DataRequest};
 use tokio::time::{sleep, timeout};
 
 use super::Replication;
 use super::forwarding::{Delivery, deliver};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const COMPLETION_POLL: Duration = Duration::from_millis(5);
+const COMPLETION_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Raises the generation of the store, and tells the nodes that share a group with it, until the storekeeper stops.
 pub async fn generations(replication: Arc<Replication>) {
@@ -88,18 +90,37 @@ pub async fn completions(replication: Arc<Replication>) {
             seen.insert(pg, (state, is_told.is_some()));
             if is_told == Some(false) {
                 let telling = Arc::clone(&replication);
-                replication.tasks.spawn(async move { tell_complete(&telling, pg, since).await });
+                // A slave that does not hear it only keeps its records.
+                replication.tasks.spawn(async move {
+                    let _heard_or_not = timeout(INTERVAL, tell_complete(&telling, pg, since)).await;
+                });
             }
         }
     }
 }
 
-/// A slave that does not hear it only keeps its records.
-async fn tell_complete(replication: &Replication, pg: PgId, since: Epoch) {
+/// Returns when all in-sync slaves know that the changes which this master has begun so far are complete.
+pub async fn await_complete(
+    replication: &Replication,
+    pg: PgId,
+    since: Epoch,
+) -> Result<(), DataError> {
+    let (changes, last) = (&replication.changes, replication.changes.last());
+    let told = async {
+        while changes.complete_below(pg) <= last {
+            sleep(COMPLETION_POLL).await;
+        }
+        tell_complete(replication, pg, since).await
+    };
+    let late = |_| DataError::Waiting("a change is not complete at all members yet".to_owned());
+    timeout(COMPLETION_PATIENCE, told).await.map_err(late)?
+}
+
+async fn tell_complete(replication: &Replication, pg: PgId, since: Epoch) -> Result<(), DataError> {
     let told = replication.view.in_sync_slaves(pg, since).into_iter().map(async |node| {
         let delivery = Delivery { replication, node, since, number: 0 };
         let request = DataRequest::of_group(pg, since, DataAction::Complete);
-        let _heard_or_not = deliver(&delivery, request, &Bytes::new(), |_| {}).await;
+        deliver(&delivery, request, &Bytes::new(), |_| {}).await.map(drop)
     });
-    let _in_time_or_not = timeout(INTERVAL, join_all(told)).await;
+    join_all(told).await.into_iter().collect()
 }

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use ministry_transport::data_stream::DataStreamError;
 use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::{Epoch, NodeId};
+use ministry_wire::cold::ColdAction;
 use ministry_wire::data::{
     DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, SnapshotAction, checksums,
 };
@@ -293,7 +294,9 @@ pub async fn deliver(
                     && (request.action.needs_id()
                         || matches!(
                             request.action,
-                            DataAction::Truncate { .. } | DataAction::Snapshot(_)
+                            DataAction::Truncate { .. }
+                                | DataAction::Snapshot(_)
+                                | DataAction::Cold(_)
                         )) =>
             {
                 return Ok(None);
@@ -389,6 +392,7 @@ fn is_intact(request: &DataRequest, payload: &Bytes) -> bool {
             *sums == checksums(*offset, payload)
         }
         DataAction::WriteList { extents, .. }
+        | DataAction::Cold(ColdAction::Fill(extents))
         | DataAction::Snapshot(
             SnapshotAction::Save(extents) | SnapshotAction::SaveToFree(extents),
         ) => Extent::are_intact(extents, payload),

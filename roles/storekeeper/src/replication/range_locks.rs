@@ -203,7 +203,7 @@ impl Drop for Place {
 
 /// Returns the bytes that the request locks. `None`: it blocks no other request.
 pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
-    let cut = request.truncates.last().map_or(0, |mark| mark.sequence);
+    let cut = request.truncate_sequence();
     let (bytes, shared) = match &request.action {
         DataAction::Write { offset, .. } => (*offset..offset + payload as u64, false),
         // With the gaps, so that it has one place in the queue.
@@ -231,6 +231,7 @@ pub fn claim(request: &DataRequest, payload: usize) -> Option<Claim> {
         }
         DataAction::Snapshot(SnapshotAction::Measure { .. }) => return None,
         DataAction::Snapshot(_) => (0..u64::MAX, false),
+        DataAction::Cold(action) => (action.bytes()?, false),
         // Waits for what an earlier master has sent, and for copies of repeated requests.
         DataAction::Compare { .. }
         | DataAction::Restore { .. }

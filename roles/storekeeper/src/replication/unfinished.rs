@@ -283,6 +283,11 @@ impl Changes {
         first(&inner.ordered).unwrap_or(next).min(first(&inner.given_up).unwrap_or(next))
     }
 
+    /// Returns the number of the last change that this node has ordered in any group.
+    pub(super) fn last(&self) -> u64 {
+        self.lock().last
+    }
+
     /// Returns the number of this node's last change in a group, if all of them are complete.
     pub(super) fn last_if_idle(&self, pg: PgId) -> Option<u64> {
         let inner = self.lock();

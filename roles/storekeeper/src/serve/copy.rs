@@ -20,16 +20,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::data_stream::router::{DataFailure, DataQuestion};
+use ministry_types::cold::is_marked;
 use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::mutant;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::{ObjectId, PgId};
 use ministry_wire::data::{CopySource, DataAction, DataError, DataOutcome, DataRequest, checksums};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
+use super::Serving;
 use super::answer::Answer;
-use super::{Serving, reads};
-use crate::recovery::Recovery;
+use super::cold::gate::Passage;
+use super::cold::reading;
+use super::shadows::Blocks;
 use crate::replication::loans::confirm;
 use crate::replication::range_locks::claim;
 
@@ -54,7 +58,9 @@ pub(super) async fn fetch(
     let DataAction::Copy { offset, length, chunk, chunk_bytes, source } = &request.action else {
         return Ok(None);
     };
-    let room = Arc::clone(&serving.memory.copies).acquire_many_owned(*length);
+    let may_be_cold = source.truncates.last().is_some_and(|mark| is_marked(mark.sequence));
+    let memory = if may_be_cold { &serving.memory.cold_copies } else { &serving.memory.copies };
+    let room = Arc::clone(memory).acquire_many_owned(*length);
     let room = timeout_at(until, room).await.map_err(|_| DataError::Busy)?;
     let room = room.expect("the room stays open");
     let limit = until + serving.replication.local.health.call_limit();
@@ -96,7 +102,7 @@ async fn read(
     let action = DataAction::Read { offset: source.offset, length };
     let is_here = replication.view.is_master(group);
     let (outcome, bytes) = if is_here {
-        read_here(&serving.recovery, pg, group, source, action, until).await?
+        read_here(serving, pg, group, source, action, until).await?
     } else {
         let truncates = source.truncates.clone();
         let question = DataQuestion { shard: object.shard, inode: source.inode, truncates, action };
@@ -111,15 +117,15 @@ async fn read(
 
 /// Reads like any other request to this master: waits for conflicting changes first.
 async fn read_here(
-    recovery: &Arc<Recovery>,
+    serving: &Serving,
     pg: PgId,
     group: &PlacementGroup,
     source: &CopySource,
     action: DataAction,
     until: Instant,
 ) -> Result<(DataOutcome, Bytes), DataError> {
-    let replication = &recovery.replication;
-    if !replication.groups.serves(pg, group.master_since) {
+    let (Serving { replication, recovery, cold, .. }, since) = (serving, group.master_since);
+    if !replication.groups.serves(pg, since) {
         return Err(DataError::Waiting("the source is being taken over".to_owned()));
     }
     let object = ObjectId { inode: source.inode, shard: replication.view.range(pg).shard };
@@ -128,7 +134,11 @@ async fn read_here(
     let claim = claim(&request, 0).expect("a read has bytes to read");
     let mut place = replication.ranges.enter(object, claim)?;
     place.granted().await;
-    let read = reads::answer(recovery, &request, group.master_since).await?;
+    let (mut place, mut passage) = (Some(place), Passage::default());
+    if cold.concerns(&request) && !mutant!("copy-reads-a-cold-hole") {
+        passage = Box::pin(cold.admit((&request, 0), since, &mut place, until)).await?;
+    }
+    let read = reading::answer(Blocks { recovery, since, request: &request }, &passage).await?;
     confirm(replication, pg, group.epoch, until).await?;
     Ok(read)
 }

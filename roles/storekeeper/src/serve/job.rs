@@ -16,6 +16,7 @@ use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace;
 use ministry_types::shadows::Shadow;
 use ministry_types::{Epoch, NodeId};
+use ministry_wire::cold::ColdAction;
 use ministry_wire::data::{
     Alignment, DataAction, DataError, DataOutcome, DataReply, DataRequest, Mend, SnapshotAction,
 };
@@ -25,10 +26,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::answer::{Answer, GaugeGuard};
 use super::changes::{change_all, change_here};
+use super::cold::gate::Passage;
+use super::cold::reading;
 use super::senders::Caller;
 use super::shadows::{Blocks, Saver};
 use super::validation::{Role, check_role};
-use super::{Serving, copy, reads, replica_reads};
+use super::{Serving, copy, replica_reads};
 use crate::disk::task_calls;
 use crate::recovery::{catch_up, copies, on_demand, presence, records, review, takeover};
 use crate::replication::forwarding::{Missing, Share};
@@ -54,6 +57,7 @@ struct Turn {
     role: Role,
     /// For a change at the master, its share of each member's backlog.
     shares: Vec<Share>,
+    passage: Passage,
 }
 
 /// Result of a request: the outcome and the payload of the reply.
@@ -145,14 +149,21 @@ impl Job {
             let text = "an earlier request for the same bytes is not complete yet";
             return Err(DataError::Waiting(text.to_owned()));
         }
+        let me = (replication.view.me, replication.view.incarnation);
+        let role = || check_role(&replication.view.map(), me, self.caller.peer(), &self.request);
+        let (mut passage, mut admitted) = (Passage::default(), None);
+        if serving.cold.concerns(&self.request)
+            && let Role::Master(since) = *admitted.insert(role()?)
+        {
+            let request = (&self.request, self.payload.len());
+            passage = Box::pin(serving.cold.admit(request, since, &mut self.place, until)).await?;
+        }
         if let DataAction::Read { length, .. }
         | DataAction::ReadReplica { length, .. }
         | DataAction::Snapshot(SnapshotAction::Read { length, .. }) = self.request.action
         {
             self.answer.reserve(&serving.memory, length, until).await?;
         }
-        let me = (replication.view.me, replication.view.incarnation);
-        let role = || check_role(&replication.view.map(), me, self.caller.peer(), &self.request);
         let mut shares = Vec::new();
         if self.request.action.is_change() && matches!(role()?, Role::Master(_)) {
             let members = replication.groups.members_for_change(self.request.pg)?;
@@ -163,7 +174,11 @@ impl Job {
         if !self.caller.admit(self.request.source, self.request.forwarded.is_some()) {
             return Ok(None);
         }
-        Ok(Some(Turn { role: role()?, shares }))
+        let role = role()?;
+        if admitted.is_some_and(|earlier| earlier != role) {
+            return Err(DataError::Waiting("the placement group has changed".to_owned()));
+        }
+        Ok(Some(Turn { role, shares, passage }))
     }
 
     /// Sends the reply, unless one was sent before.
@@ -261,6 +276,7 @@ async fn carry_out(
         shares: &turn.shares,
         missing,
         until,
+        passage: &turn.passage,
     };
     let done = match (&request.action, turn.role) {
         (DataAction::Sync { ticket }, role) => {
@@ -327,7 +343,7 @@ async fn carry_out(
             return Ok(no_payload(DataOutcome::Done));
         }
         (DataAction::Read { .. } | DataAction::Seek { .. }, Role::Master(since)) => {
-            reads::answer(recovery, request, since).await?
+            reading::answer(Blocks { recovery, since, request }, &turn.passage).await?
         }
         (DataAction::Read { .. } | DataAction::Seek { .. }, Role::Member) => {
             return Err(DataError::WrongEpoch {
@@ -335,7 +351,13 @@ async fn carry_out(
             });
         }
         (DataAction::Snapshot(action), Role::Master(since)) if action.is_read() => {
-            Box::pin(Blocks { recovery, since, request }.answer(action)).await?
+            reading::answer(Blocks { recovery, since, request }, &turn.passage).await?
+        }
+        (&DataAction::Cold(ColdAction::Order { start, order }), Role::Master(since)) => {
+            // Before the reply is due, because the job would answer that it waits for the disk.
+            let until = until - ANSWER_WITHIN / 3;
+            let obeyed = serving.cold.obey((request.object(), since), (start, order), until);
+            return Box::pin(obeyed).await.map(no_payload);
         }
         (
             DataAction::Snapshot(SnapshotAction::Prune { shadow, heir, offset }),
@@ -344,8 +366,9 @@ async fn carry_out(
             return Box::pin(saver(since).prune(*shadow, *heir, *offset)).await.map(no_payload);
         }
         (_, Role::Master(since)) => {
+            let counted = |outcome| turn.passage.count(&replication.local, request, outcome);
             if let Some(outcome) = repeated(replication, request, since).await? {
-                return Ok(no_payload(outcome));
+                return counted(outcome).await.map(no_payload);
             }
             if !matches!(request.action, DataAction::Purge | DataAction::PurgeList { .. }) {
                 let members: Vec<NodeId> = turn.shares.iter().map(Share::node).collect();
@@ -366,9 +389,9 @@ async fn carry_out(
                     saved => saved?,
                 }
             }
-            return change_all(recovery, request, payload, since, &turn.shares, missing)
-                .await
-                .map(no_payload);
+            let outcome =
+                change_all(recovery, request, payload, since, &turn.shares, missing).await?;
+            return counted(outcome).await.map(no_payload);
         }
         (_, Role::Member) => {
             record(replication, work);

@@ -70,6 +70,8 @@ impl MemoryBounds {
 pub(super) struct Memory {
     pub(super) bounds: MemoryBounds,
     pub(super) copies: Arc<Semaphore>,
+    /// For copies that may wait for a tier, which can take any time.
+    pub(super) cold_copies: Arc<Semaphore>,
     pub(super) reads: Arc<Semaphore>,
     client_writes: Arc<Semaphore>,
     forwarded_writes: Arc<Semaphore>,
@@ -81,6 +83,7 @@ impl Memory {
         Memory {
             bounds,
             copies: room(bounds.copies),
+            cold_copies: room(bounds.copies.div_ceil(2)),
             reads: room(bounds.reads),
             client_writes: room(bounds.client_writes),
             forwarded_writes: room(bounds.forwarded_writes),

@@ -7,11 +7,13 @@
 //!                        ├─ copy: fetches the bytes first, then continues as a write
 //!                        ├─ replica_reads: slaves answer reads of files that nobody writes
 //!                        ├─ shadows: saves blocks for snapshots first, and reads them
+//!                        ├─ cold: answers from a tier, and brings bytes back before they change
 //!                        └─ rejected at once: wrong epoch, no memory, invalid
 //! ```
 
 mod answer;
 mod changes;
+pub mod cold;
 pub mod connection;
 mod copy;
 mod job;
@@ -26,11 +28,13 @@ mod validation;
 
 use std::sync::Arc;
 
+use ministry_roles_common::threads::Threads;
 use ministry_transport::data_stream::router::DataRouter;
 
 use super::recovery::Recovery;
 use super::replication::Replication;
 use super::tasks::Tasks;
+use cold::{ColdData, ColdEnvironment};
 use memory::{Memory, MemoryBounds};
 use senders::Senders;
 
@@ -41,7 +45,8 @@ pub(super) struct Serving {
     recovery: Arc<Recovery>,
     pub senders: Arc<Senders>,
     memory: Memory,
-    saved: shadows::Saved,
+    saved: Arc<shadows::Saved>,
+    cold: Arc<ColdData>,
     /// Reads bytes to copy from other masters.
     router: DataRouter,
 }
@@ -50,16 +55,21 @@ impl Serving {
     pub(super) fn new(
         tasks: Tasks,
         recovery: Arc<Recovery>,
+        (cold, threads): (ColdEnvironment, Threads),
         router: DataRouter,
         memory: MemoryBounds,
     ) -> Arc<Serving> {
+        let saved = Arc::<shadows::Saved>::default();
+        let cold =
+            ColdData::new(tasks.clone(), Arc::clone(&recovery), cold, threads, Arc::clone(&saved));
         Arc::new(Serving {
             tasks,
             replication: Arc::clone(&recovery.replication),
             recovery,
             senders: Arc::default(),
             memory: Memory::new(memory),
-            saved: shadows::Saved::default(),
+            saved,
+            cold,
             router,
         })
     }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_types::Incarnation;
+use ministry_types::cold::is_marked;
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest};
 use ministry_wire::hello::PeerIdentity;
 
@@ -31,6 +32,11 @@ pub(super) async fn read(
     offset: u64,
     length: u32,
 ) -> Result<(DataOutcome, Bytes), DataError> {
+    let current = request.truncate_sequence();
+    // A release can make a hole here after the master has vouched for the bytes.
+    if is_marked(current) {
+        return Err(DataError::StaleTruncate { current });
+    }
     let (map, before) = (replication.view.map(), replication.view.standing(request.pg));
     let master =
         map.pgs.get(request.pg).and_then(|group| Some((group.master, map.address(group.master)?)));

@@ -9,7 +9,9 @@ use ministry_types::limits::{
     TRUNCATE_MARKS_MAX,
 };
 use ministry_types::shadows::{SHADOW_SLOTS, Shadow};
+use ministry_types::tiers::SEGMENT_BYTES;
 use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, ObjectId, TruncateMark};
+use ministry_wire::cold::ColdAction;
 use ministry_wire::data::{
     ALL_FILES, ChangeId, DataAction, DataError, DataRequest, Extent, Mend, PURGE_LIST_MAX,
     SnapshotAction,
@@ -96,6 +98,7 @@ pub(super) fn validate_request(
             | DataAction::WriteList { .. }
             | DataAction::Restore { .. }
             | DataAction::Snapshot(SnapshotAction::Save(_) | SnapshotAction::SaveToFree(_))
+            | DataAction::Cold(ColdAction::Fill(_))
             | DataAction::Remember
     );
     if payload != 0 && !has_payload {
@@ -122,6 +125,10 @@ pub(super) fn validate_request(
             Err(invalid("only nodes can fence files and change shadows"))
         }
         DataAction::Snapshot(action) => check_for_snapshot(map, request, action, payload),
+        DataAction::Cold(_) if peer.node().is_none() => {
+            Err(invalid("only nodes can move data to a tier and back"))
+        }
+        DataAction::Cold(action) => check_for_tier(request, action, payload),
         DataAction::Sync { .. } => Ok(()),
         DataAction::Truncate { .. } | DataAction::Purge | DataAction::PurgeList { .. }
             if peer.node().is_none() =>
@@ -212,6 +219,30 @@ pub(super) fn validate_request(
                 return Err(invalid("a payload needs all its bytes and checksums"));
             }
             Ok(())
+        }
+    }
+}
+
+fn check_for_tier(
+    request: &DataRequest,
+    action: &ColdAction,
+    payload: usize,
+) -> Result<(), DataError> {
+    let is_order = matches!(action, ColdAction::Order { .. });
+    if is_order == request.forwarded.is_some()
+        || request.inode.is_shadow()
+        || request.inode == ALL_FILES
+    {
+        return Err(invalid("the request is not for this object or this node"));
+    }
+    match action {
+        ColdAction::Order { start, .. } => check_blocks(*start, BLOCK_BYTES as u64),
+        ColdAction::Clear(bytes) if bytes.end.saturating_sub(bytes.start) > SEGMENT_BYTES => {
+            Err(invalid("the range exceeds a segment"))
+        }
+        ColdAction::Clear(bytes) => check_blocks(bytes.start, BLOCK_BYTES as u64),
+        ColdAction::Fill(extents) => {
+            check_list(extents, payload, DATA_FRAME_BYTES_MAX / BLOCK_BYTES)
         }
     }
 }

@@ -258,6 +258,12 @@ impl Cluster {
                     let found = logged.lock().get(&inode).cloned();
                     std::future::ready(found.unwrap_or(Some(Logged::Exists(Vec::new())))).boxed()
                 }),
+                cold: crate::ColdEnvironment {
+                    ledger: Arc::new(|_| std::future::ready(None).boxed()),
+                    tiers: Arc::new(Arc::default),
+                    shelves: ministry_cold::no_shelves(),
+                    entropy: ministry_cold::system_entropy(),
+                },
             },
             network: Arc::new(Network::default()),
             map: watch::Sender::new(Arc::default()),

@@ -13,6 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use ministry_types::cold::is_marked;
 use ministry_types::{ChunkNumber, FsError, InodeId, Layout, SpaceChange, TruncateMark};
 use ministry_wire::data::CopySource;
 use tokio::time::Instant;
@@ -179,6 +180,10 @@ impl FileData for DataPath {
         offset: u64,
         length: u64,
     ) -> BoxFuture<'a, Result<Bytes, DataFailure>> {
+        // Slaves refuse a file that can have cold data, and would count as slow for that.
+        if is_marked(place.truncate_sequence()) {
+            return FileData::read(self, place, offset, length);
+        }
         let Place { inode, chunk_bytes, truncates, deadline } = place;
         DataPath::read_any(self, *inode, offset, length, *chunk_bytes, truncates, *deadline).boxed()
     }

@@ -36,7 +36,7 @@ fn answer(prefix: &str, probe: Probe) -> Probed {
         links: 1,
         ctime: Timestamp(0),
         chunks: Some(1),
-        truncate_sequence: 0,
+        truncate_sequence: if prefix == "cold" { ministry_types::cold::MARKED } else { 0 },
         is_locked: false,
         is_detached: false,
         label: Default::default(),
@@ -87,6 +87,14 @@ async fn a_file_whose_ministry_does_not_answer_keeps_its_link() {
     assert_eq!(names(&tree), ["old7"]);
     tree.pass(&named("new")).await.unwrap();
     assert_eq!(names(&tree), ["new7"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_can_have_cold_data_loses_its_link() {
+    let (_folder, tree) = store(7..8);
+    tree.pass(&named("hot")).await.unwrap();
+    tree.pass(&named("cold")).await.unwrap();
+    assert_eq!(names(&tree), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ use ministry_roles::ministry::NamespaceMachine;
 use ministry_storage::chunk_store::{Doubts, Placeholder, SalvagedChunk, SalvagedReplica, legacy};
 use ministry_storage::{BlockTrust, SalvagedObject};
 use ministry_telemetry::progress::Progress;
-use ministry_types::limits::{BLOCK_BYTES, LISTING_ENTRIES_MAX};
+use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
 use ministry_types::shadows::Shadow;
 use ministry_types::text::{PathText, printable};
@@ -240,6 +240,7 @@ impl Writer<'_> {
                             self.chunks(&file, &attributes, *chunk_bytes, layer, &mut doubts)?;
                         }
                         self.report.add(path, &doubts, attributes.allocated_bytes);
+                        self.note_cold(path, &attributes)?;
                     }
                     _ => match self.ask(inode, &Query::Read { inode, access })? {
                         Answer::Content { inline: Some(content), .. } => {
@@ -267,6 +268,25 @@ impl Writer<'_> {
             self.names.insert(inode, path.to_owned());
         }
         self.set_attributes(path, &attributes)
+    }
+
+    /// Reports the bytes of a file that only a tier has. They look like holes at the replicas.
+    fn note_cold(&mut self, path: &Path, of: &Attributes) -> anyhow::Result<()> {
+        let (machine, sequence) =
+            (self.metadata.ministry(of.inode)?, of.layout.truncate_sequence());
+        let (mut next, mut bytes) = (Some(0), 0);
+        while let Some(start) = next
+            && let Some(chunk) =
+                machine.namespace().cold_chunk(machine.reader(), of.inode, start / CHUNK_BYTES)?
+        {
+            let cold = chunk.segments.iter().filter(|segment| segment.answers(sequence));
+            (next, bytes) =
+                (chunk.next, bytes + cold.map(|segment| segment.allocated(sequence)).sum::<u64>());
+        }
+        if bytes > 0 {
+            self.report.missing.push(format!("/{}: {bytes} bytes are in a tier", path.text()));
+        }
+        Ok(())
     }
 
     /// Returns the shadows to write over each other, after `None` for the live objects. The oldest has the last word.

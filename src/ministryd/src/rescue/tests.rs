@@ -4,18 +4,22 @@ use std::fs;
 use std::sync::Arc;
 
 use ministry_namespace::{
-    Command, CommandReply, Commit, MigrationStep, Namespace, Overlay, TransactionStep,
+    ColdStep, Command, CommandReply, Commit, MigrationStep, Namespace, Overlay, TransactionStep,
 };
 use ministry_roles::ministry::NamespaceMachine;
+use ministry_types::cold::{Content, MARKED, SegmentChange, SegmentId, SegmentStep};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{Kv, MemoryKv};
 use ministry_types::migration::BatchNumber;
 use ministry_types::operations::{Operation, Outcome, RenameMode, WriteAt};
+use ministry_types::placement::PlacementGroup;
+use ministry_types::tiers::TierId;
 use ministry_types::transactions::{LockSet, Prepared, TransactionId};
 use ministry_types::{
-    Caller, ClientId, Epoch, FileKind, InodeId, MinistryId, NodeId, SessionId, Timestamp,
+    Caller, ClientId, Epoch, FileKind, Incarnation, InodeId, MinistryId, NodeId, SessionId,
+    Timestamp,
 };
 
 use super::files::write_tree;
@@ -147,6 +151,8 @@ fn rescue_with_owner(
     owner: MinistryId,
 ) -> (tempfile::TempDir, Vec<String>) {
     let mut map = ClusterMap::default();
+    let group = PlacementGroup::new(EPOCH, vec![(NodeId::default(), Incarnation(1))]);
+    map.pgs.groups = vec![group.unwrap(); 64];
     map.ownership.assign(ROOT, InodeId(2 << 40), owner);
     let open =
         |of: &Ministry| (of.id, NamespaceMachine::open(of.id, Arc::new(of.kv.clone())).unwrap());
@@ -221,4 +227,33 @@ fn the_newest_complete_copy_is_rescued_after_each_step_of_a_batch() {
     expect("newer");
     source.migrate(MigrationStep::Discard(batch));
     expect("newer");
+}
+
+#[test]
+fn the_holes_of_a_cold_file_are_not_taken_for_its_data() {
+    let (one, two, epoch) = (Ministry::new(1), Ministry::new(2), EPOCH);
+    one.apply(&Command::Found { epoch, time: TIME });
+    one.apply(&Command::SetLevel { epoch, level: FeatureLevel::TIERS });
+    let inode = one.create(0, "cold", FileKind::Regular);
+    let Outcome::Attributes(grown) = one.change(1, Operation::Extend { inode, size: 1 << 30 })
+    else {
+        panic!()
+    };
+    let (sequence, start) = ((grown.layout.truncate_sequence() + 1) | MARKED, 1 << 29);
+    one.apply(&Command::Cold { epoch, inode, step: ColdStep::Mark });
+    one.apply(&Command::TruncatesDone { epoch, done: vec![(inode, sequence)] });
+    for (step, missing) in [
+        (SegmentStep::Begin { end: start + 8192, tier: TierId(1), sequence }, vec![]),
+        (
+            SegmentStep::Commit(Content { bytes: 8000, blocks: vec![0b11], ..Content::default() }),
+            vec!["/cold: 8192 bytes are in a tier"],
+        ),
+    ] {
+        let step = ColdStep::Segment(
+            SegmentChange { start, id: SegmentId([1; 16]), step },
+            Default::default(),
+        );
+        assert_eq!(one.apply(&Command::Cold { epoch, inode, step }), CommandReply::Done);
+        assert_eq!(rescue_with_owner([&one, &two], one.id).1, missing);
+    }
 }

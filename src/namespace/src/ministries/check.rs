@@ -258,8 +258,9 @@ impl Scan<'_> {
         let (keys, mut written) = (records.keys, BTreeSet::new());
         let allocations = (keys.allocation(of.inode, 0), keys.allocation(of.inode, u64::MAX));
         records.each(&allocations, |key, value| {
-            if read_value::<u64>(key, value)? > 0 {
-                written.extend(self.map.object_of(of.inode, read_number(key)?));
+            let chunk = read_number(key)?;
+            if read_value::<u64>(key, value)? > records.cold_bytes(record, chunk)? {
+                written.extend(self.map.object_of(of.inode, chunk));
             }
             Ok(ControlFlow::Continue(()))
         })?;

@@ -1,8 +1,9 @@
 //! The part of a revival that is in a ministry's log. See `docs/design/revival.md`.
 
+use ministry_types::cold::MARKED;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::operations::move_out_mark;
-use ministry_types::{FsError, InodeId, Layout, Timestamp};
+use ministry_types::{FsError, InodeId, Timestamp};
 
 use crate::state::frozen::{FrozenBatch, MigrationRecord};
 use crate::state::records::{RangeRecord, Records, Ruled, Work};
@@ -35,7 +36,8 @@ impl Work<'_> {
             }
             RevivalStep::Own(numbers) => self.set_owned(numbers, true)?,
             RevivalStep::Complete(revived) => self.write(self.keys.revived(), revived),
-            RevivalStep::Fence(inode, time) => self.fence_after(*inode, *time)?,
+            RevivalStep::Fence(inode, time) => self.fence_after(*inode, *time, 0)?,
+            RevivalStep::FenceMarked(inode, time) => self.fence_after(*inode, *time, MARKED)?,
         }
         Ok(())
     }
@@ -65,19 +67,15 @@ impl Work<'_> {
         Ok(self.revive_feed()?)
     }
 
-    /// The first mark of a file is a time in nanoseconds, and the others count up from it.
-    fn fence_after(&mut self, inode: InodeId, time: Timestamp) -> Ruled<()> {
+    /// The first mark of a file is a time in nanoseconds, and the others count up from it. `flags` are set in the new one.
+    fn fence_after(&mut self, inode: InodeId, time: Timestamp, flags: u64) -> Ruled<()> {
         if self.records().has_frozen([&inode])? {
             return Err(FsError::Overloaded.into());
         }
         self.fence(inode)?;
-        let Some(mut record) = self.records().inode_here(inode)? else { return Ok(()) };
-        if let Layout::Chunked { truncates, .. } = &mut record.attributes.layout
-            && let Some(fence) = truncates.last_mut()
-        {
-            fence.sequence = fence.sequence.max(move_out_mark(time).sequence);
-            self.write_inode(&record);
-        }
-        Ok(())
+        let later = move_out_mark(time).sequence;
+        self.renumber_fence(inode, |sequence| {
+            (sequence & !MARKED).max(later) | sequence & MARKED | flags
+        })
     }
 }

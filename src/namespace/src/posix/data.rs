@@ -215,6 +215,22 @@ impl Work<'_> {
         Ok(())
     }
 
+    /// Gives the fence that a file has just got a higher sequence.
+    pub(crate) fn renumber_fence(
+        &mut self,
+        inode: InodeId,
+        raise: impl FnOnce(u64) -> u64,
+    ) -> Ruled<()> {
+        let Some(mut record) = self.records().inode_here(inode)? else { return Ok(()) };
+        if let Layout::Chunked { truncates, .. } = &mut record.attributes.layout
+            && let Some(fence) = truncates.last_mut()
+        {
+            fence.sequence = raise(fence.sequence);
+            self.write_inode(&record);
+        }
+        Ok(())
+    }
+
     /// Returns whether a truncation may have removed the bytes of a report.
     fn is_cut_since(&self, layout: &Layout, report: &Report<'_>) -> Result<bool, KvError> {
         let spares = |last: &TruncateMark| {

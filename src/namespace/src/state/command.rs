@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::claims::Claim;
 use crate::state::unlogged_changes::Unlogged;
+pub use cold::{ColdStep, Moment};
 pub use feed::FeedStep;
 pub use migration::{MigrationStep, RemovalStep};
 pub use revival::{RevivalStep, Revived};
@@ -30,6 +31,7 @@ pub use suspension::SuspensionStep;
 pub use transaction::{Commit, CommitRecord, RequestKey, TransactionStep};
 pub use volume::VolumeStep;
 
+mod cold;
 mod feed;
 mod migration;
 mod revival;
@@ -375,6 +377,15 @@ pub enum Command {
         /// The command that had to wait.
         then: Option<Box<Command>>,
     },
+    /// A step for the cold data of a file, from [`FeatureLevel::TIERS`] on.
+    Cold {
+        /// Epoch of the reign.
+        epoch: Epoch,
+        /// The file.
+        inode: InodeId,
+        /// The step.
+        step: ColdStep,
+    },
 }
 
 impl Command {
@@ -465,6 +476,7 @@ impl Command {
             | Command::Volume { epoch, .. }
             | Command::Snapshot { epoch, .. }
             | Command::Suspension { epoch, .. }
+            | Command::Cold { epoch, .. }
             | Command::CompareStates { epoch }
             | Command::CountUsage { epoch, .. }
             | Command::JournalAt { epoch, .. }

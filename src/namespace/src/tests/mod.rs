@@ -4,6 +4,7 @@ mod acls;
 mod against_model;
 mod check;
 mod claims;
+mod cold;
 mod contents;
 mod data_access;
 mod grants;

@@ -40,7 +40,10 @@ fn each_tag_keeps_its_properties() {
         let state = BTreeMap::from([(key.to_vec(), Vec::new())]);
         !rules.export_part(&state, &InodeSet::of([INODE]), &[]).unwrap().records.is_empty()
     };
-    assert_eq!(tags_where(migrates), "10 11 12 13 15 18 1b 20 21 22 60 68 80 81 82 83 84 95 96 97");
+    assert_eq!(
+        tags_where(migrates),
+        "10 11 12 13 15 18 1b 20 21 22 60 68 80 81 82 83 84 95 96 97 a0 a1"
+    );
     assert_eq!(tags_where(|key| KEYS.versioned(key).is_some()), "10 11 12 13 20 21 22");
     assert_eq!(tags_where(|key| rules.lease_of(key).is_some()), "10 11 12 13 20 21 22 68 75");
     let watched = |key: &[u8]| KEYS.owner_if(key, |of| of.watched != Watched::No).is_some();

@@ -21,7 +21,7 @@ impl World {
     }
 
     /// Takes and deletes snapshots of the root, until it has these.
-    fn have_snapshots(&mut self, ids: &[u64]) {
+    pub(super) fn have_snapshots(&mut self, ids: &[u64]) {
         let complete = ids.iter().map(|id| (SnapshotId(*id), VolumeId::ROOT)).collect();
         self.snapshot_step(SnapshotStep::Table {
             version: MapVersion(100),

@@ -15,7 +15,7 @@ use crate::run::Run;
 use crate::scenarios::bad_node::harm::Harm;
 use crate::scenarios::bad_node::{SETTLED, is_whole};
 use crate::world::node_count;
-use crate::{checker, group_splits, operator, trace};
+use crate::{checker, group_splits, operator, tier, trace};
 
 /// With so many ministries, [`split`] does nothing.
 const MINISTRIES_MAX: usize = 3;
@@ -172,12 +172,14 @@ pub fn compare_replicas(stage: &mut Stage<'_>) -> Option<()> {
         let Layout::Chunked { truncates, .. } = &found.layout else { continue };
         let (map, world, expected) =
             (stage.run.map(), &stage.run.world, &stage.model[inode].content);
+        let records = tier::records(stage.run, inode);
         for member in map.pgs.get(map.pools.group_of(object))?.in_sync.keys() {
             let node = world.number(*member)?;
             let wrong = world.stored_now(node, object, 0..found.size, truncates).map(|bytes| {
                 // A hole at the end is not stored.
                 let mut bytes = bytes.to_vec();
                 bytes.resize(expected.len(), 0);
+                world.tier.overlay(inode, &records, &mut bytes).expect("the tier has its pieces");
                 first_wrong_byte(&bytes, expected)
             });
             let what = format_args!("node {node} has a wrong byte of {object}: {wrong:?}");

@@ -8,7 +8,7 @@ use ministry_types::limits::INLINE_BYTES_MAX;
 use ministry_types::{FileKind, FsError, InodeId};
 
 use super::names::creating;
-use crate::generator::model::{Object, READ, Verdict, WRITE};
+use crate::generator::model::{Object, Place, READ, Verdict, WRITE};
 use crate::generator::stage::{Actor, MOUNTS, OpenFile, Stage};
 use crate::generator::survey::first_wrong_byte;
 
@@ -78,15 +78,19 @@ pub fn close(stage: &mut Stage<'_>, selects: impl Fn(&OpenFile) -> bool) -> Opti
 }
 
 pub fn create(stage: &mut Stage<'_>) -> Option<()> {
-    let (who, mode, flags) = (stage.actor(), stage.mode(), OpenFlags::READ_WRITE);
+    let (who, mode) = (stage.actor(), stage.mode());
     let at = stage.place(who)?;
-    let verdict = creating(stage, who, at, 0)?;
+    let file = create_at(stage, who, at, mode)?;
+    (0..stage.below(3)).try_for_each(|_| write_to(stage, file.clone()))
+}
+
+pub fn create_at(stage: &mut Stage<'_>, who: Actor, at: Place, mode: u32) -> Option<OpenFile> {
+    let (verdict, flags) = (creating(stage, who, at, 0)?, OpenFlags::READ_WRITE);
     let (made, handle) = stage.change(who, at, verdict, |client, me| async move {
         client.create_and_open(&me, at.0, at.1.as_bytes(), mode, flags, true).await
     })?;
     stage.add(who, at, made.inode, Object::new(FileKind::Regular, mode, who.user));
-    let file = keep(stage, who, flags, handle);
-    (0..stage.below(3)).try_for_each(|_| write_to(stage, file.clone()))
+    Some(keep(stage, who, flags, handle))
 }
 
 pub fn put(stage: &mut Stage<'_>) -> Option<()> {
@@ -109,8 +113,12 @@ pub fn write(stage: &mut Stage<'_>) -> Option<()> {
 }
 
 pub fn write_to(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
+    let (asked, length) = (draw_offset(stage, file.inode), draw_size(stage));
+    write_at(stage, file, asked, length)
+}
+
+pub fn write_at(stage: &mut Stage<'_>, file: OpenFile, asked: usize, length: usize) -> Option<()> {
     let OpenFile { who, inode, flags, handle } = file;
-    let (asked, length) = (draw_offset(stage, inode), draw_size(stage));
     let offset = if flags.append { stage.model[inode].content.len() } else { asked };
     let (verdict, bytes) = (growing(stage, who, inode, offset + length)?, stage.bytes(length));
     let data = bytes.clone().into();
@@ -165,7 +173,7 @@ pub fn reread(stage: &mut Stage<'_>) -> Option<()> {
     read_from(stage, file)
 }
 
-fn read_from(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
+pub fn read_from(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
     let OpenFile { who, inode, handle, .. } = file;
     let size = stage.model[inode].content.len();
     let offset = if stage.one_in(3) { stage.below(size + 1) } else { 0 };
@@ -229,8 +237,12 @@ pub fn resize_to(stage: &mut Stage<'_>, file: OpenFile, size: usize) -> Option<(
 }
 
 pub fn fallocate(stage: &mut Stage<'_>) -> Option<()> {
-    let OpenFile { who, inode, handle, .. } =
-        draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    let file = draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    fallocate_in(stage, file)
+}
+
+pub fn fallocate_in(stage: &mut Stage<'_>, file: OpenFile) -> Option<()> {
+    let OpenFile { who, inode, handle, .. } = file;
     let (offset, length) = (draw_offset(stage, inode), draw_size(stage));
     let change = stage.one_of([SpaceChange::Allocate, SpaceChange::Zero, SpaceChange::Punch]);
     let keeps_size = change == SpaceChange::Punch || stage.one_in(3);
@@ -250,8 +262,12 @@ pub fn fallocate(stage: &mut Stage<'_>) -> Option<()> {
 
 pub fn copy_range(stage: &mut Stage<'_>) -> Option<()> {
     let source = draw_file(stage, stage.current, OpenFlags::READ)?;
-    let OpenFile { who, inode, handle, .. } =
-        draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    let target = draw_file(stage, stage.current, OpenFlags::READ_WRITE)?;
+    copy_between(stage, source, target)
+}
+
+pub fn copy_between(stage: &mut Stage<'_>, source: OpenFile, target: OpenFile) -> Option<()> {
+    let OpenFile { who, inode, handle, .. } = target;
     let size = Some(stage.model[source.inode].content.len()).filter(|size| *size > 0)?;
     let (from, to, asked) = (stage.below(size), draw_offset(stage, inode), draw_size(stage));
     let bytes = stage.model[source.inode].content[from..size.min(from + asked)].to_vec();

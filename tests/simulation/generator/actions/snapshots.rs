@@ -40,12 +40,23 @@ impl Taken {
     }
 }
 
+fn make_room(stage: &mut Stage<'_>) -> Option<()> {
+    if stage.snapshots.len() == SNAPSHOTS_MAX { delete(stage) } else { Some(()) }
+}
+
 pub fn take(stage: &mut Stage<'_>) -> Option<()> {
-    if stage.snapshots.len() == SNAPSHOTS_MAX {
-        delete(stage)?;
-    }
+    make_room(stage)?;
     let any = stage.choose(stage.model.volumes.keys().copied().collect())?;
     let root = stage.one_of([stage.model.top, any]);
+    take_of(stage, root)
+}
+
+pub fn take_of_top(stage: &mut Stage<'_>) -> Option<()> {
+    make_room(stage)?;
+    take_of(stage, stage.model.top)
+}
+
+fn take_of(stage: &mut Stage<'_>, root: InodeId) -> Option<()> {
     let row = stage.operate(|operator| async move { operator.take_snapshot(root).await })?;
     trace::note(format_args!("{}: {row:?}", stage.action));
     stage.snapshots.push(Taken {
@@ -122,6 +133,10 @@ pub fn read(stage: &mut Stage<'_>) -> Option<()> {
     }
     let is_squashed = stage.mounts[who.mount].grant.ids.is_limited();
     verify(stage, if is_squashed { Actor::OPERATOR } else { who }, &taken)
+}
+
+pub fn verify_all(stage: &mut Stage<'_>) -> Option<()> {
+    stage.snapshots.clone().iter().try_for_each(|taken| verify(stage, Actor::OPERATOR, taken))
 }
 
 fn verify(stage: &mut Stage<'_>, who: Actor, taken: &Taken) -> Option<()> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ministry_namespace::{Affected, Command, CommandReply, RevivalStep};
 use ministry_transport::trace::{self, Stage};
+use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::operations::Operation;
@@ -183,7 +184,12 @@ impl Recalls {
 
     /// Fences a file above the truncate marks that storage has, and that a revival has lost here.
     pub async fn renew_marks(&self, inode: InodeId) -> Result<(), Refusal> {
-        let step = RevivalStep::Fence(inode, self.member.context.clock.now());
+        let (context, mut step) = (&self.member.context, RevivalStep::Fence as fn(_, _) -> _);
+        if context.map.borrow().tiers.were_used() {
+            self.reign.reach_level(FeatureLevel::TIERS).await?;
+            step = RevivalStep::FenceMarked;
+        }
+        let step = step(inode, context.clock.now());
         self.log_fence(inode, Command::Revival { epoch: self.reign.epoch, step }).await
     }
 

@@ -36,16 +36,23 @@ impl Shadows {
         files: &[InodeId],
         step: SnapshotStep,
     ) -> Result<(), Refusal> {
+        self.log_layouts(files, Command::Snapshot { epoch: self.reign.epoch, step }).await
+    }
+
+    /// The same for any command.
+    pub(crate) async fn log_layouts(
+        &self,
+        files: &[InodeId],
+        command: Command,
+    ) -> Result<(), Refusal> {
         let mut change = self.recalls.begin_change(files.to_vec(), Author::Any).await?;
         // A fence must have the present size, and no report under the old mark may be accepted behind it.
         let reply = match *files {
-            [only] => self
-                .writes
-                .settle_then(only, Command::Snapshot { epoch: self.reign.epoch, step })
-                .await
-                .and_then(|reply| (reply == CommandReply::Done).then_some(()).ok_or_else(busy)),
-            _ => self.log_snapshot(step).await,
+            [only] => self.writes.settle_then(only, command).await,
+            _ => self.member.command(&command).await.map(|(_, reply)| reply),
         };
+        let reply =
+            reply.and_then(|reply| (reply == CommandReply::Done).then_some(()).ok_or_else(busy));
         change.end_logging(&reply);
         reply
     }

@@ -5,7 +5,9 @@ mod truncations;
 use std::sync::Arc;
 
 use ministry_namespace::Claim;
+use ministry_types::kv::KvRead;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::mutant;
 use ministry_types::{ClientId, InodeId, SessionId};
 use ministry_wire::minister::{Ownership, Refusal, WriteRightsReply, WriteRightsRequest};
 use tokio::time::Instant;
@@ -82,13 +84,26 @@ impl WriteRights {
             Ownership::Shared
         } else {
             let kind = if regions.is_some() { OwnKind::Regions } else { OwnKind::File };
-            give_ownership(&self.reign, session, &inodes, kind)
+            match give_ownership(&self.reign, session, &inodes, kind) {
+                // Kept writes that wait for a tier would fill the mount's memory, and block its recalls.
+                Ownership::Alone if self.have_cold_data(&inodes)? => Ownership::Wanted,
+                given => given,
+            }
         };
         let is_contested =
             inodes.iter().any(|file| self.reign.leases.has_other_readers(session, *file))
                 || !writers.files_of_others(session, &inodes.into_iter().collect()).is_empty();
         let reign = self.reign.id;
         Ok(WriteRightsReply { reign, ownership, regions, is_contested, truncate_sequences })
+    }
+
+    fn have_cold_data(&self, files: &[InodeId]) -> Result<bool, Refusal> {
+        let namespace = self.member.machine.namespace();
+        let were_used = self.member.context.map.borrow().tiers.were_used();
+        let is_cold = |state: &dyn KvRead, file| namespace.has_cold_data(state, file);
+        Ok(were_used
+            && !mutant!("mount-keeps-cold-writes")
+            && !self.reign.select(files, is_cold)?.is_empty())
     }
 
     /// Takes back the leases that conflict with the rights that `record` records.

@@ -3,8 +3,10 @@
 mod census;
 mod claims;
 mod cleanup;
+mod cooling;
 mod ephemerals;
 mod following;
+mod garbage;
 mod learners;
 mod load;
 mod locator;
@@ -15,6 +17,7 @@ mod settling;
 mod snapshots;
 mod spreading;
 mod suspensions;
+mod tending;
 mod tidying;
 mod trash;
 mod upkeep;
@@ -102,6 +105,9 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "volume-roots", || volumes::LostRoots { minister }),
             runner.run(reign, "snapshots", || snapshots::SnapshotTables { minister }),
             runner.run(reign, "pruning", || snapshots::Pruner::new(minister)),
+            runner.run(reign, "cooling", || cooling::Cooler::new(minister)),
+            runner.run(reign, "tending", || tending::Tender::new(minister)),
+            runner.run(reign, "garbage", || garbage::Collector::new(minister)),
             runner.run(reign, "ephemerals", || ephemerals::EphemeralExpiry { minister }),
             runner.run(reign, "orphans", || orphans::OrphanRelease::new(minister, &self.orphans)),
             runner.run(reign, "suspensions", || suspensions::SuspensionExpiry::new(

@@ -164,7 +164,8 @@ impl ChunkCleanup {
         objects
     }
 
-    fn group(&self, object: ObjectId) -> (PgId, Epoch) {
+    /// Returns the group of an object, with its epoch.
+    pub fn group(&self, object: ObjectId) -> (PgId, Epoch) {
         let pg = self.map.pools.group_of(object);
         (pg, self.map.pgs.get(pg).map_or(Epoch(0), |group| group.epoch))
     }

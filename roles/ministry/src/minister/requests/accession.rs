@@ -17,7 +17,7 @@ use crate::minister::reign::Reign;
 use crate::minister::reign::level::follow_cluster;
 use crate::minister::reign::ranges::take_ranges;
 use crate::minister::services::{
-    Checks, Feed, Migrations, Quotas, Removal, Snapshots, Transactions, Trash, Volumes,
+    Checks, ColdData, Feed, Migrations, Quotas, Removal, Snapshots, Transactions, Trash, Volumes,
 };
 use crate::minister::state::closing_locks::ClosingLocks;
 use crate::minister::state::reclaim::Reclaim;
@@ -87,6 +87,7 @@ impl Minister {
         let rights = layer!(WriteRights: member, reign, claims, admission, recalls, shadows);
         let reports = layer!(Reports: member, reign, claims, admission, writes, recalls, rights);
         let checks = layer!(Checks: member, reign);
+        let cold = layer!(ColdData: member, reign, admission, shadows; attempt);
         let trash = layer!(Trash: member, reign, orphans; shares);
         let volumes = layer!(Volumes: member, reign, recalls, checks, trash; confirmed);
         let removal = layer!(Removal: member, reign, orphans, recalls);
@@ -111,6 +112,7 @@ impl Minister {
             rights,
             reports,
             checks,
+            cold,
             trash,
             volumes,
             removal,

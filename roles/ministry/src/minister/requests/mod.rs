@@ -24,7 +24,7 @@ use super::coherence::{
 };
 use super::reign::Reign;
 use super::services::{
-    Checks, Feed, Migrations, Quotas, Removal, Snapshots, Transactions, Trash, Volumes,
+    Checks, ColdData, Feed, Migrations, Quotas, Removal, Snapshots, Transactions, Trash, Volumes,
 };
 use super::state::closing_locks::ClosingLocks;
 use super::state::referrals::Referrals;
@@ -54,6 +54,8 @@ pub struct Minister {
     pub reports: Arc<Reports>,
     /// Answers checks and repairs.
     pub checks: Arc<Checks>,
+    /// The records of cold data.
+    pub cold: Arc<ColdData>,
     /// The trash.
     pub trash: Arc<Trash>,
     /// The volumes.

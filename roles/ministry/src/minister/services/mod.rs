@@ -1,6 +1,7 @@
 //! The features of a minister beside ordinary changes and queries. Each type owns the tables that only it uses.
 
 pub mod check;
+pub mod cold;
 pub mod feed;
 pub mod migration;
 pub mod quotas;
@@ -11,6 +12,7 @@ pub mod trash;
 pub mod volumes;
 
 pub use check::Checks;
+pub use cold::ColdData;
 pub use feed::Feed;
 pub use migration::Migrations;
 pub use quotas::Quotas;

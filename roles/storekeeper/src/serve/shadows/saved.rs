@@ -47,6 +47,11 @@ impl Saved {
             .map_or(offset..offset, |((_, start), end)| *start..*end)
     }
 
+    /// Forgets what is saved of an object, because holes of it have become data without a write.
+    pub fn forget(&self, object: ObjectId) {
+        self.ranges.lock().retain(|((of, ..), _), _| *of != object);
+    }
+
     pub(super) fn add(&self, key: Key, mut bytes: Range<u64>) {
         let mut ranges = self.ranges.lock();
         while let Some((&(_, start), &end)) = ranges.range((key, 0)..=(key, bytes.end)).next_back()

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::try_join;
 use ministry_storage::chunk_store::{Placeholder, REGION_BYTES, is_zero};
 use ministry_types::limits::BLOCK_BYTES;
+use ministry_types::mutant;
 use ministry_types::regions::join_ranges;
 use ministry_types::shadows::Shadow;
 use ministry_types::{ObjectId, SpaceChange, TruncateMark};
@@ -23,6 +24,7 @@ use crate::recovery::{confirmation, on_demand, presence};
 use crate::replication::forwarding::{Missing, Share};
 use crate::replication::range_locks::{Claim, Place};
 use crate::serve::changes::change_all;
+use crate::serve::cold::gate::Passage;
 
 /// A write that continues so many saved bytes counts as sequential, and saves ahead.
 const SEQUENTIAL_BYTES: u64 = 64 << 10;
@@ -45,6 +47,7 @@ pub struct Saver<'a> {
     pub shares: &'a [Share],
     pub missing: &'a Missing,
     pub until: Instant,
+    pub passage: &'a Passage,
 }
 
 impl Saver<'_> {
@@ -141,6 +144,9 @@ impl Saver<'_> {
             let ahead = Some(before.end - before.start)
                 .filter(|run| *run >= SEQUENTIAL_BYTES && may_save_ahead);
             let reach = (before.end + ahead.unwrap_or(0).min(REGION_BYTES)).min(shadow.end);
+            let hot = Some(self.passage.hot_until(bytes.start))
+                .filter(|_| !mutant!("cold-hole-is-saved-ahead"));
+            let reach = reach.min(hot.unwrap_or(u64::MAX));
             (before.end < bytes.end).then(|| whole(before.end..bytes.end.max(reach)))
         };
         let mut ranges = Vec::from_iter(ranges.into_iter().filter_map(unsaved));

@@ -6,9 +6,11 @@
 use std::ops::{ControlFlow, Range};
 
 use ministry_types::InodeId;
+use ministry_types::cold::is_marked;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::{BATCH_BYTES_MAX, BATCH_INTERVALS_MAX, BLOCK_BYTES, CHUNK_BYTES};
+use ministry_types::tiers::SEGMENT_BYTES;
 
 use crate::Namespace;
 use crate::state::records::{InodeRecord, Records, read_value};
@@ -18,6 +20,8 @@ const INODE_BYTES: u64 = 160;
 const DENTRY_BYTES: u64 = 64;
 /// The same for a backlink, and for the allocation record of a chunk.
 const SMALL_RECORD_BYTES: u64 = 40;
+/// The same for the record of a cold segment.
+const SEGMENT_RECORD_BYTES: u64 = 640;
 
 /// What a batch may have.
 #[derive(Clone, Copy)]
@@ -172,7 +176,12 @@ impl Namespace {
 fn estimated_bytes(record: &InodeRecord) -> u64 {
     let of = &record.attributes;
     let chunks = (of.size / CHUNK_BYTES).min(of.allocated_bytes / BLOCK_BYTES as u64);
-    let content = if of.layout.is_chunked() { chunks * SMALL_RECORD_BYTES } else { of.size };
+    let segments = match is_marked(of.layout.truncate_sequence()) {
+        true => of.allocated_bytes.div_ceil(SEGMENT_BYTES) * SEGMENT_RECORD_BYTES,
+        false => 0,
+    };
+    let content =
+        if of.layout.is_chunked() { chunks * SMALL_RECORD_BYTES + segments } else { of.size };
     let backlinks = if record.directory.is_some() { 0 } else { of.links.saturating_sub(1) };
     let names = u64::from(backlinks) * SMALL_RECORD_BYTES + record.entries() * DENTRY_BYTES;
     INODE_BYTES + content + u64::from(record.xattr_bytes) + names

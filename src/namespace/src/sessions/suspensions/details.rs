@@ -10,7 +10,7 @@ use ministry_types::{ClientId, Epoch, InodeId, SessionId};
 use serde::{Deserialize, Serialize};
 
 use crate::state::records::{Records, Work, read_number};
-use crate::{Claim, Namespace};
+use crate::{Claim, Namespace, Suspension};
 
 /// What a suspension still keeps. Each stage includes the later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,8 @@ pub(crate) struct SuspensionDetails {
     late_in: Option<Epoch>,
     /// These numbers do not migrate, because its changes and locks could not follow them.
     pub(super) pinned: InodeSet,
+    /// The numbers that it had pinned at first. Its journal can have changes of them at any stage.
+    used: InodeSet,
 }
 
 impl SuspensionDetails {
@@ -75,6 +77,17 @@ impl Records<'_> {
     pub(crate) fn pinned_numbers(&self) -> Result<InodeSet, KvError> {
         let all = self.by_session::<SuspensionDetails>(&self.keys.all_suspension_details())?;
         Ok(all.iter().flat_map(|(_, details)| details.pinned.intervals()).cloned().collect())
+    }
+
+    /// Returns whether an absent client may have a change of an inode in its journal.
+    pub(crate) fn may_be_journaled(&self, inode: InodeId) -> Result<bool, KvError> {
+        for (session, _) in self.by_session::<Suspension>(&self.keys.suspensions())? {
+            if self.suspension_details(session)?.is_none_or(|details| details.used.contains(inode))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(!self.numbers(&self.keys.late_sessions(), 1)?.is_empty())
     }
 
     /// Returns whether a suspended session must keep its reserved numbers.
@@ -135,11 +148,13 @@ impl Work<'_> {
             late_in = Some(Epoch(read_number(key)?));
             Ok(ControlFlow::Continue(()))
         })?;
+        let used = records.numbers_in_use(session)?;
         let details = SuspensionDetails {
             stage: SuspensionStage::Files,
             has_lost: records.has_ephemerals(session)?,
             late_in,
-            pinned: records.numbers_in_use(session)?,
+            pinned: used.clone(),
+            used,
         };
         self.write(self.keys.suspension_details(session), &details);
         Ok(())

@@ -26,4 +26,6 @@ pub enum RevivalStep {
     Complete(Revived),
     /// Fences a file with a truncate mark above all that were made before this time.
     Fence(InodeId, Timestamp),
+    /// The same, and marks the file, because the lost marks can be those of a marked one.
+    FenceMarked(InodeId, Timestamp),
 }

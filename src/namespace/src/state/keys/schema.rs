@@ -307,6 +307,16 @@ kinds! {
         leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
     };
+    /// The record of a segment that is cold, or is on its way.
+    Segment = 0xa0, segment(inode: InodeId, start: u64), Inode {
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
+        travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
+    };
+    /// A piece in a tier that no such record names.
+    Garbage = 0xa1, garbage(inode: InodeId, piece: &[u8]), Inode {
+        leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
+        travels: Travels::No, handover: Handover::Ignored, watched: Watched::No,
+    };
 }
 
 const _: () = {

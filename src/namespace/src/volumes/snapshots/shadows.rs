@@ -85,6 +85,10 @@ impl Records<'_> {
         Ok(self.read(&self.keys.shadows(inode))?.unwrap_or_default())
     }
 
+    pub(crate) fn shadow_sequences(&self, inode: InodeId) -> Result<Vec<u64>, KvError> {
+        Ok(self.shadows(inode)?.all.iter().map(|(shadow, _)| shadow.sequence).collect())
+    }
+
     pub(crate) fn needs_shadow(&self, record: &InodeRecord) -> Result<bool, KvError> {
         Ok(self.due_shadow(record)?.is_some())
     }

@@ -1,0 +1,121 @@
+//! Walks the records of cold segments, and gives each the step that it waits for. Without tiers, it has no timer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_namespace::SegmentRow;
+use ministry_types::InodeId;
+use ministry_types::cold::{SegmentChange, SegmentStep, Stage};
+use ministry_types::tiers::{TierPolicy, Tiers};
+use ministry_wire::cold::ColdOrder;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::minister::Minister;
+use crate::runner::{Backoff, Failure, Job, Step, until};
+
+const PAGE_RECORDS: usize = 256;
+/// Pause between two passes.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a page, as a multiple of the time in which it was read.
+const PAGE_REST: u32 = 49;
+
+/// A pass follows each change of the state or of the policies.
+pub(super) struct Tender<'a> {
+    minister: &'a Minister,
+    changes: watch::Receiver<()>,
+    seen: Arc<Tiers>,
+    next: (InodeId, u64),
+    /// Why a step of this pass has failed.
+    failure: Option<Failure>,
+}
+
+impl Job for Tender<'_> {
+    const RETRY: Option<Backoff> = Some(Backoff { first: PAUSE, longest: Duration::from_mins(1) });
+    const RESTS_FIRST: bool = true;
+
+    async fn step(&mut self) -> Result<Step, Failure> {
+        let (from, began) = (self.next, Instant::now());
+        let page = self
+            .minister
+            .reign
+            .scan(move |rules, state| rules.segment_page(state, from, PAGE_RECORDS));
+        let (page, rest) = (page.await?, began.elapsed() * PAGE_REST);
+        let Some(last) = page.last() else {
+            self.next = Default::default();
+            return self.failure.take().map_or(Ok(Step::Done), Err);
+        };
+        self.next = (last.inode, last.segment.bytes.end);
+        let mut failed = None;
+        for row in &page {
+            // The next segment of the file would most likely wait as long.
+            if failed != Some(row.inode)
+                && let Err(failure) = self.tend(row).await
+            {
+                (failed, self.failure) = (Some(row.inode), Some(failure));
+            }
+        }
+        Ok(Step::Again(rest))
+    }
+
+    async fn rest(&mut self) {
+        let maps = &self.minister.member.context.map;
+        until(maps.clone(), |map| map.tiers.were_used()).await;
+        tokio::select! {
+            biased;
+            _the_sender_stays = self.changes.changed() => {}
+            () = until(maps.clone(), |map| map.tiers.policies() != self.seen.policies()) => {}
+        }
+        sleep(PAUSE).await;
+        self.changes.mark_unchanged();
+        self.seen = Arc::clone(&maps.borrow().tiers);
+    }
+}
+
+impl<'a> Tender<'a> {
+    pub fn new(minister: &'a Minister) -> Self {
+        let mut changes = minister.member.machine.changes.subscribe();
+        changes.mark_changed();
+        Tender { minister, changes, seen: Arc::default(), next: Default::default(), failure: None }
+    }
+
+    async fn tend(
+        &self,
+        SegmentRow { inode, segment, volume }: &SegmentRow,
+    ) -> Result<(), Failure> {
+        let (Minister { cold, reign, member, .. }, key) =
+            (self.minister, (*inode, segment.bytes.start));
+        let log = async |step| {
+            cold.log(*inode, SegmentChange::of(segment, step))
+                .await
+                .map(drop)
+                .map_err(Failure::from)
+        };
+        let order = async |order| {
+            let failed = |_| Failure("storage or a tier refuses, or does not answer".to_owned());
+            cold.order(key, order).await.map_err(failed)
+        };
+        let is_misplaced = volume.is_some_and(|volume| {
+            let map = member.context.map.borrow();
+            let policy = map.tiers.policy(&map.volumes, volume);
+            policy.is_some_and(
+                |of| !matches!(of, TierPolicy::Cool { tier, .. } if tier == segment.tier),
+            )
+        });
+        let is_cooling = *cold.attempt.lock() == Some(key);
+        match segment.stage {
+            _ if !reign.is_served(*inode)? => Ok(()),
+            _ if volume.is_none() => log(SegmentStep::Drop).await,
+            Stage::Copying if !is_cooling => log(SegmentStep::Abandon).await,
+            Stage::Thawing { .. } => order(ColdOrder::Thaw(segment.id)).await,
+            Stage::Cold { .. } if is_misplaced => order(ColdOrder::Thaw(segment.id)).await,
+            Stage::Cold { is_released: false } => match cold.is_stored_by_all().await {
+                true => order(ColdOrder::Release(segment.id)).await,
+                false => {
+                    Err(Failure("a member of the ministry lacks the newest records".to_owned()))
+                }
+            },
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The master's work for cold data. See `docs/design/cold-data.md`.
+//!
+//! To the lower layers, a cold segment is an ordinary hole. The [`gate`] compares each request for a marked file with the
+//! file's records, and [`reading`] answers from the tier.
+//!
+//! # Invariants
+//!
+//! While a record is in its tier, it alone answers for its segment, and no client changes those bytes. Nobody waits for a
+//! tier under a lock, or while it holds memory that hot files need.
+
+mod cooling;
+mod errands;
+pub(super) mod gate;
+mod master;
+pub(super) mod reading;
+mod records;
+mod thawing;
+mod units;
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use ministry_cold::{Entropy, Shelves};
+use ministry_roles_common::threads::Threads;
+use ministry_types::cold::{LedgerReply, LedgerRequest};
+use ministry_types::tiers::Tiers;
+use ministry_types::{Epoch, ObjectId};
+use ministry_wire::cold::ColdOrder;
+use ministry_wire::data::{DataError, DataOutcome};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::shadows::Saved;
+use crate::recovery::Recovery;
+use crate::tasks::Tasks;
+use errands::{Errand, Errands};
+use master::Master;
+use records::Records;
+use units::Units;
+
+/// Segments that are cooled at the same time, and segments that are thawed. Each takes up to three times its size in memory.
+const COOLED_AT_ONCE: usize = 1;
+const THAWED_AT_ONCE: usize = 2;
+const FETCHED_AT_ONCE: usize = 16;
+/// Reads that wait for a tier. Their senders repeat any further ones.
+const WAITING_MAX: usize = 24;
+
+/// Asks the minister of a file. `None`: it does not answer, so a change can still be made later.
+pub type Ledger =
+    Arc<dyn Fn(LedgerRequest) -> BoxFuture<'static, Option<LedgerReply>> + Send + Sync>;
+
+/// What a storekeeper gets from its node for cold data.
+#[derive(Clone)]
+pub struct ColdEnvironment {
+    /// Has the records.
+    pub ledger: Ledger,
+    /// Returns the tiers. They are at least as new as the cluster map.
+    pub tiers: Arc<dyn Fn() -> Arc<Tiers> + Send + Sync>,
+    /// Have the pieces.
+    pub shelves: Shelves,
+    /// Gives ids and keys.
+    pub entropy: Entropy,
+}
+
+/// The state of this node's masters for cold data.
+pub(super) struct ColdData {
+    tasks: Tasks,
+    recovery: Arc<Recovery>,
+    environment: ColdEnvironment,
+    threads: Threads,
+    records: Records,
+    errands: Errands,
+    units: Units,
+    cooling: Semaphore,
+    thawing: Semaphore,
+    fetching: Semaphore,
+    waiting: Semaphore,
+    saved: Arc<Saved>,
+}
+
+impl ColdData {
+    pub(super) fn new(
+        tasks: Tasks,
+        recovery: Arc<Recovery>,
+        environment: ColdEnvironment,
+        threads: Threads,
+        saved: Arc<Saved>,
+    ) -> Arc<ColdData> {
+        Arc::new(ColdData {
+            tasks,
+            recovery,
+            environment,
+            threads,
+            records: Records::default(),
+            errands: Errands::default(),
+            units: Units::default(),
+            cooling: Semaphore::new(COOLED_AT_ONCE),
+            thawing: Semaphore::new(THAWED_AT_ONCE),
+            fetching: Semaphore::new(FETCHED_AT_ONCE),
+            waiting: Semaphore::new(WAITING_MAX),
+            saved,
+        })
+    }
+
+    fn master(self: &Arc<Self>, object: ObjectId, since: Epoch) -> Master {
+        Master { cold: Arc::clone(self), object, since }
+    }
+
+    /// Carries out the order of a minister, as master since this epoch. The work goes on after `until`.
+    pub(super) async fn obey(
+        self: &Arc<Self>,
+        (object, since): (ObjectId, Epoch),
+        (start, order): (u64, ColdOrder),
+        until: Instant,
+    ) -> Result<DataOutcome, DataError> {
+        let master = self.master(object, since);
+        master.check_has(start)?;
+        match master.begin(Errand::Order { start, order })?.ended(until).await {
+            Some(result) => result.map(|()| DataOutcome::Done),
+            None => Ok(DataOutcome::Pending),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Brings a segment back from its tier to all members.
+
+use ministry_types::cold::{Segment, SegmentChange, SegmentId, SegmentStep, Stage};
+use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use ministry_types::mutant;
+use ministry_wire::cold::ColdAction;
+use ministry_wire::data::{DataAction, DataError, Extent};
+
+use super::cooling::regions;
+use super::master::Master;
+use crate::disk::proof::Proof;
+use crate::recovery::{agreement, destruction};
+use crate::replication::announcements;
+
+const BLOCK: u64 = BLOCK_BYTES as u64;
+
+impl Master {
+    /// Retires a record. It also succeeds if the record has changed meanwhile, so the caller looks at it again.
+    pub(super) async fn thaw(&self, start: u64, id: SegmentId) -> Result<(), DataError> {
+        let _turn = self.cold.thawing.acquire().await;
+        let chunk = self.load(start / CHUNK_BYTES, 0).await?;
+        let Some(known) = chunk.get(id).filter(|of| of.is_in_tier()) else { return Ok(()) };
+        let Some(blocks) = self.fetch(known, 0..known.content.count()).await? else {
+            return Ok(());
+        };
+        let round = if let Stage::Thawing { round } = known.stage { round + 1 } else { 1 };
+        let (view, place) = (&self.replication().view, self.lock(&known.bytes).await?);
+        let before = view.standing(self.pg());
+        // The object makes no cut under the lock, so the reply has all that it has made.
+        let thawing = self.step(SegmentChange::of(known, SegmentStep::Thaw { round })).await?;
+        let Some((proof, segment)) =
+            thawing.and_then(|of| Some((Proof::of_cold(self.object, &of)?, of)))
+        else {
+            return Ok(());
+        };
+        if !mutant!("thaw-keeps-saved-ranges") {
+            self.cold.saved.forget(self.object);
+        }
+        // Also where the replicas still have data, because nobody has looked after that.
+        self.change(destruction::clear_cold(proof, segment.bytes.clone()), Default::default())
+            .await?;
+        self.fill(&segment, &blocks).await?;
+        agreement::forget_dispute(
+            &self.cold.recovery,
+            self.since,
+            self.object,
+            segment.bytes.clone(),
+        )
+        .await;
+        drop((place, blocks));
+        self.sync().await?;
+        // Otherwise the next master would copy its own bytes of these changes, whatever its disk has made of them.
+        announcements::await_complete(self.replication(), self.pg(), self.since).await?;
+        let is_held = !before.is_whole || view.standing(self.pg()) != before;
+        self.step(SegmentChange::of(&segment, SegmentStep::Thawed { round, is_held }))
+            .await
+            .map(drop)
+    }
+
+    /// Writes the blocks of a piece, as far as the cuts have left them.
+    async fn fill(&self, segment: &Segment, blocks: &[u8]) -> Result<(), DataError> {
+        let (end, mut blocks) = (segment.end(u64::MAX), blocks.chunks(BLOCK_BYTES));
+        for region in regions(segment.bytes.start..end.next_multiple_of(BLOCK)) {
+            let (mut extents, mut payload) = (Vec::<Extent>::new(), Vec::new());
+            let offsets = region.step_by(BLOCK_BYTES).filter(|at| segment.has_data(*at, u64::MAX));
+            for (at, block) in offsets.zip(&mut blocks) {
+                let (first, length) = (payload.len(), BLOCK.min(end - at) as usize);
+                payload.extend_from_slice(&block[..length]);
+                let next = Extent::new(at, &payload[first..]);
+                match extents.last_mut().filter(|last| last.bytes().end == at) {
+                    Some(last) => {
+                        last.length += next.length;
+                        last.checksums.extend(next.checksums);
+                    }
+                    None => extents.push(next),
+                }
+            }
+            if !extents.is_empty() {
+                self.change(DataAction::Cold(ColdAction::Fill(extents)), payload.into()).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Finds the files that can cool, and the records that need a step.
+
+use std::ops::ControlFlow;
+
+use ministry_types::cold::{Segment, is_marked};
+use ministry_types::kv::{KvError, KvRead};
+use ministry_types::limits::CHUNK_BYTES;
+use ministry_types::tiers::Tier;
+use ministry_types::volumes::VolumeId;
+use ministry_types::{InodeId, Timestamp};
+
+use crate::Namespace;
+use crate::state::keys::Kind;
+use crate::state::records::{InodeRecord, read_number, read_value};
+
+/// A named file with data at storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuietFile {
+    /// Its number.
+    pub inode: InodeId,
+    /// Its volume.
+    pub volume: VolumeId,
+    /// Its last change.
+    pub ctime: Timestamp,
+}
+
+/// A segment without a record, in a file without a shadow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HotSegment {
+    /// Its first byte.
+    pub start: u64,
+    /// The file's truncate sequence.
+    pub sequence: u64,
+    /// The file is marked, and storage has confirmed all its marks.
+    pub is_ready: bool,
+}
+
+/// A record, after all cuts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SegmentRow {
+    /// Its file.
+    pub inode: InodeId,
+    /// The record.
+    pub segment: Segment,
+    /// `None`: nobody can read it, so it can be dropped.
+    pub volume: Option<VolumeId>,
+}
+
+impl Namespace {
+    /// Looks at `max` inodes from a number on. Returns the files among them that were last changed `before` a time, and the
+    /// number at which the next page begins.
+    pub fn quiet_files(
+        &self,
+        state: &dyn KvRead,
+        from: InodeId,
+        max: usize,
+        before: Timestamp,
+    ) -> Result<(Vec<QuietFile>, Option<InodeId>), KvError> {
+        let (records, mut found, mut seen, mut next) = (self.records(state), Vec::new(), 0, None);
+        records.each(&self.keys.inodes(&(from..InodeId(u64::MAX))), |key, value| {
+            let record: InodeRecord = read_value(key, value)?;
+            let (of, inode) = (&record.attributes, record.attributes.inode);
+            if seen == max {
+                next = Some(inode);
+                return Ok(ControlFlow::Break(()));
+            }
+            seen += 1;
+            if record.can_cool() && of.links > 0 && of.allocated_bytes > 0 && of.ctime <= before {
+                found.push(QuietFile { inode, volume: records.volume_of(inode)?, ctime: of.ctime });
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok((found, next))
+    }
+
+    /// Returns the first segment of a file from an offset on that may have enough data for a tier.
+    pub fn hot_segment(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+        from: u64,
+        tier: &Tier,
+    ) -> Result<Option<HotSegment>, KvError> {
+        let (records, keys, mut found) = (self.records(state), self.keys, None);
+        let Some(file) = records.inode_here(inode)? else { return Ok(None) };
+        let history = records.history(&file)?;
+        if !history.shadows.is_empty() {
+            return Ok(None);
+        }
+        let (length, sequence) = (tier.segment_bytes, history.sequence());
+        let chunks = (keys.allocation(inode, from / CHUNK_BYTES), keys.allocation(inode, u64::MAX));
+        records.each(&chunks, |key, value| {
+            if read_value::<u64>(key, value)? < tier.data_bytes_min() {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let chunk = read_number(key)?;
+            let taken = records.cold_chunk(&file, chunk)?.segments;
+            let first = from.next_multiple_of(length).max(chunk * CHUNK_BYTES);
+            let end = file.attributes.size.min((chunk + 1) * CHUNK_BYTES);
+            found = (first..end).step_by(length as usize).find(|start| {
+                taken.iter().all(|of| of.bytes.end <= *start || start + length <= of.bytes.start)
+            });
+            Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        let is_ready = is_marked(sequence) && history.confirmed == sequence;
+        Ok(found.map(|start| HotSegment { start, sequence, is_ready }))
+    }
+
+    /// Returns at most `max` records, from a file and an offset on. Those of a frozen batch can be wrong.
+    pub fn segment_page(
+        &self,
+        state: &dyn KvRead,
+        (inode, start): (InodeId, u64),
+        max: usize,
+    ) -> Result<Vec<SegmentRow>, KvError> {
+        let (records, keys, mut stored) = (self.records(state), self.keys, Vec::new());
+        let range = (keys.segment(inode, start), keys.tag_range(Kind::Segment).1);
+        records.each(&range, |key, value| {
+            let segment: Segment = read_value(key, value)?;
+            stored.extend(keys.subject(key).map(|(_, inode)| (inode, segment)));
+            Ok(if stored.len() < max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        let mut rows = Vec::new();
+        for of_file in stored.chunk_by(|one, other| one.0 == other.0) {
+            let inode = of_file[0].0;
+            let history = records.inode_here(inode)?.map(|of| records.history(&of)).transpose()?;
+            let volume = records.volume_of(inode)?;
+            for (_, segment) in of_file.iter().cloned() {
+                let segment = history.iter().fold(segment, |stored, of| of.update(stored));
+                let is_needed = history.as_ref().is_some_and(|of| !of.has_outlived(&segment));
+                rows.push(SegmentRow { inode, segment, volume: is_needed.then_some(volume) });
+            }
+        }
+        Ok(rows)
+    }
+}
