@@ -539,6 +539,11 @@ fn a_tree_comes_back_from_the_trash_through_failovers_and_migrations() {
 }
 
 #[test]
+fn the_trash_does_not_wait_for_a_dead_mount() {
+    play(Scenario::DeadCreator);
+}
+
+#[test]
 fn a_wrong_clock_is_named_leads_nothing_and_expires_nothing() {
     play(Scenario::WrongClocks);
 }

@@ -91,6 +91,8 @@ pub enum Scenario {
     ColdData,
     /// See [`cold_files`].
     ColdFiles,
+    /// See [`trash::without_creator`].
+    DeadCreator,
     /// The minister is partitioned from its clerks; the president reaches all of them.
     LostQuorum,
     /// Orders are slow, and there are many ministries to monitor; no node fails.
@@ -278,10 +280,11 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 95] = [
+    const ALL: [Scenario; 96] = [
         Scenario::Generated,
         Scenario::ColdData,
         Scenario::ColdFiles,
+        Scenario::DeadCreator,
         Scenario::LostQuorum,
         Scenario::SlowOrders,
         Scenario::DamagedStates,
@@ -382,6 +385,7 @@ impl Scenario {
             Scenario::Generated => "generated",
             Scenario::ColdData => "cold-data",
             Scenario::ColdFiles => "cold-files",
+            Scenario::DeadCreator => "dead-creator",
             Scenario::LostQuorum => "lost-quorum",
             Scenario::SlowOrders => "slow-orders",
             Scenario::DamagedStates => "damaged-states",
@@ -557,6 +561,7 @@ impl Scenario {
             Scenario::CutOffCache => migrations::cached_data(run),
             Scenario::OrphanQueue => orphans::queue(run),
             Scenario::Trash => trash::play(run),
+            Scenario::DeadCreator => trash::without_creator(run).is_some(),
             Scenario::WrongClocks => clocks::play(run),
             Scenario::Clone => clones::play(run),
             Scenario::BlockedPurge => orphans::blocked_purge(run),

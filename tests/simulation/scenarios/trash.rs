@@ -103,6 +103,30 @@ fn try_play(run: &mut Run) -> Option<()> {
     programs::recover(run).then_some(())
 }
 
+/// A mount removes one of two names of its new file, and dies. That name is restored without it.
+pub fn without_creator(run: &mut Run) -> Option<()> {
+    run.come_up().then_some(())?;
+    let top = call(run, |client| async move { mkdir(&client, InodeId::ROOT, "team").await })?;
+    let (volume, policy) =
+        (programs::create_volume(run, top)?, TrashPolicy { keep: Duration::from_hours(24) });
+    programs::set_volume(run, volume, VolumeSetting::Trash(Some(policy))).then_some(())?;
+    let creator = start_with(run, "creator", Caching::Full, move |client| async move {
+        let own = mkdir(&client, top, "own").await?;
+        let file = client.put(&me(), own, b"one", 0o644, Bytes::from_static(b"data")).await?;
+        client.link(&me(), file.inode, own, b"two").await?;
+        client.unlink(&me(), own, b"one").await?;
+        std::future::pending().await
+    });
+    run.steps(3_000).then_some(())?;
+    programs::stop(run, creator);
+    run.steps(10_000).then_some(())?;
+    call(run, move |client| async move {
+        restore(&client, "/team").await?;
+        expect("the number of restored objects", read(&client, top).await?.len(), 3);
+        Ok(())
+    })
+}
+
 fn expect<T: PartialEq + std::fmt::Debug>(what: &str, found: T, expected: T) {
     if found != expected {
         trace::breach(format_args!("{what} is {found:?} instead of {expected:?}"));

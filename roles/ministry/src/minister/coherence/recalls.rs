@@ -215,7 +215,11 @@ impl Recalls {
             if !namespace.is_in_trash(state, inode)? || namespace.is_retained(state, inode)? {
                 return Ok(None);
             }
-            Ok(namespace.reservations(state, &InodeSet::of([inode]))?.into_keys().next())
+            // A suspended session keeps its numbers for any time. Its changes are checked for conflicts when it returns.
+            match namespace.reservations(state, &InodeSet::of([inode]))?.into_keys().next() {
+                Some(creator) if namespace.is_session_open(state, creator)? => Ok(Some(creator)),
+                _ => Ok(None),
+            }
         })?;
         let Some(creator) = creator.filter(|_| !mutant!("restored-file-stays-in-a-journal")) else {
             return Ok(());
