@@ -1,6 +1,7 @@
 mod bad_node;
 mod catch_up;
 mod cluster;
+mod cold;
 mod healing;
 mod lists;
 mod load;

@@ -15,6 +15,8 @@
 //! Both lengths are checked against the limits before memory is allocated. The client computes the
 //! checksums. Every node that stores the bytes verifies them, and so does a client that reads.
 
+pub mod cold;
+
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
@@ -29,7 +31,7 @@ use ministry_types::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::cold::ColdAction;
+use self::cold::ColdAction;
 use crate::trace::TraceId;
 use serde::{Deserialize, Serialize};
 

@@ -15,7 +15,6 @@ pub mod authority;
 pub mod checkup;
 pub mod clerks;
 pub mod codec;
-pub mod cold;
 pub mod data;
 pub mod data_needs;
 pub mod feed;

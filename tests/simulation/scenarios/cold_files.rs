@@ -1,5 +1,7 @@
 //! A sparse file with segments of the real size cools, meets a faulty tier, and is removed while that is down.
+//! Two more files are written at the edges of a cooling: during its copy, and just before a cold segment.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -14,7 +16,9 @@ use ministry_types::tiers::{Rhythm, SEGMENT_BYTES, Tier, TierChange, TierId, Tie
 use ministry_types::volumes::VolumeId;
 use ministry_types::{FsError, InodeId, MinistryId};
 
-use super::programs::{RECOVERS, call, minister, president, start_with, until_working};
+use super::programs::{
+    RECOVERS, ask_operator, call, minister, president, start_with, until_working,
+};
 use crate::clients::me;
 use crate::run::Run;
 use crate::world::node_count;
@@ -118,7 +122,9 @@ pub fn play(run: &mut Run) -> Option<()> {
     }
     thaw(run, inode)?;
     write_without_tier(run, inode)?;
-    remove_without_tier(run, inode)
+    remove_without_tier(run, inode)?;
+    write_while_copying(run)?;
+    write_up_to_cold_segment(run)
 }
 
 /// The master of a segment gets a wrong block with a right checksum.
@@ -222,7 +228,6 @@ fn write_without_tier(run: &mut Run, inode: InodeId) -> Option<()> {
 }
 
 fn remove_without_tier(run: &mut Run, inode: InodeId) -> Option<()> {
-    let cold = tier::records(run, inode).into_iter().find(|of| of.bytes.start == ISLANDS[4].0)?;
     // Its calls hang.
     run.world.tier.delay.store(3_000, Relaxed);
     let began = trace::tick();
@@ -231,11 +236,75 @@ fn remove_without_tier(run: &mut Run, inode: InodeId) -> Option<()> {
     call(run, |client| async move { client.unlink(&me(), InodeId::ROOT, b"f").await })?;
     require(trace::tick() - began < 3_000, "hot data has waited for the tier")?;
     run.world.tier.delay.store(0, Relaxed);
-    run.until("a record is dropped", RECOVERS, |run| !tier::records(run, inode).contains(&cold))
-        .then_some(())?;
-    run.steps(1_900).then_some(())?;
-    require(run.world.tier.items.pieces().contains_key(&cold.id), "a piece is deleted early")?;
     let is_empty =
         |run: &Run| run.world.tier.items.pieces().is_empty() && tier::garbage(run).is_empty();
     run.until("the tier is empty", RECOVERS, is_empty).then_some(())
+}
+
+/// Sets these bytes of a file to one value.
+fn fill(run: &mut Run, inode: InodeId, bytes: Range<u64>, value: u8) -> Option<()> {
+    let data = Bytes::from(vec![value; (bytes.end - bytes.start) as usize]);
+    with(run, inode, OpenFlags::READ_WRITE, move |client, file| async move {
+        client.write(&file, bytes.start, data).await?;
+        client.fsync(&file, false).await
+    })
+}
+
+fn create(run: &mut Run, name: &'static [u8]) -> Option<InodeId> {
+    call(run, move |client| async move {
+        let flags = OpenFlags::READ_WRITE;
+        Ok(client.create_and_open(&me(), InodeId::ROOT, name, 0o644, flags, true).await?.0.inode)
+    })
+}
+
+fn until_stage(run: &mut Run, inode: InodeId, segments: usize, stage: Stage) -> Option<()> {
+    let has =
+        |run: &Run| tier::records(run, inode).iter().map(|of| of.stage).eq(vec![stage; segments]);
+    run.until("the segments reach a stage", RECOVERS, has).then_some(())
+}
+
+/// A write comes when the master has read the segment. The piece of the next attempt outlives its record.
+fn write_while_copying(run: &mut Run) -> Option<()> {
+    let inode = create(run, b"copied")?;
+    fill(run, inode, 0..MIB, 1)?;
+    run.world.tier.delay.store(1_000, Relaxed);
+    until_stage(run, inode, 1, Stage::Copying)?;
+    run.steps(500).then_some(())?;
+    fill(run, inode, 0..1, 2)?;
+    run.world.tier.delay.store(0, Relaxed);
+    until_stage(run, inode, 1, Stage::Cold { is_released: true })?;
+    let first =
+        with(
+            run,
+            inode,
+            OpenFlags::READ,
+            |client, file| async move { client.read(&file, 0, 2).await },
+        )?;
+    require(first[..] == [2, 1], "a cooling has lost a write")?;
+
+    let piece = tier::records(run, inode).first()?.id;
+    call(run, |client| async move { client.unlink(&me(), InodeId::ROOT, b"copied").await })?;
+    run.until("a record is dropped", RECOVERS, |run| tier::records(run, inode).is_empty())
+        .then_some(())?;
+    run.steps(1_900).then_some(())?;
+    require(run.world.tier.items.pieces().contains_key(&piece), "a piece is deleted early")
+}
+
+/// Under a snapshot, sequential writes save ahead. The hole of the next segment is not its data.
+fn write_up_to_cold_segment(run: &mut Run) -> Option<()> {
+    let (inode, start, part) = (create(run, b"saved")?, SEGMENT_BYTES - MIB, MIB / 4);
+    fill(run, inode, start..SEGMENT_BYTES + MIB, 1)?;
+    until_stage(run, inode, 2, Stage::Cold { is_released: true })?;
+    let taken =
+        ask_operator(run, |operator| async move { operator.take_snapshot(InodeId::ROOT).await })?;
+    // The second write would save as much again as the first, which is beyond the segment.
+    fill(run, inode, start..start + 3 * part, 2)?;
+    fill(run, inode, start + 3 * part..SEGMENT_BYTES, 2)?;
+    // The record answers for its segment until a thaw.
+    fill(run, inode, SEGMENT_BYTES..SEGMENT_BYTES + 1, 2)?;
+    let found = call(run, move |client| async move {
+        let view = client.snapshot(InodeId::ROOT, &taken.name).await?;
+        view.open(&me(), inode, OpenFlags::READ).await?.read(start, 2 * MIB as usize).await
+    })?;
+    require(found == vec![1; 2 * MIB as usize], "a snapshot shows the hole of a cold segment")
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ministry_types::shadows::Shadow;
-use ministry_wire::cold::ColdAction;
+use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{Alignment, DataAction, Mend, SnapshotAction};
 
 use super::copies::Copies;

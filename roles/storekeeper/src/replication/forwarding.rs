@@ -19,7 +19,7 @@ use bytes::Bytes;
 use ministry_transport::data_stream::DataStreamError;
 use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::{Epoch, NodeId};
-use ministry_wire::cold::ColdAction;
+use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{
     DataAction, DataError, DataOutcome, DataRequest, Extent, Forwarded, SnapshotAction, checksums,
 };

@@ -16,7 +16,7 @@ use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_transport::trace;
 use ministry_types::shadows::Shadow;
 use ministry_types::{Epoch, NodeId};
-use ministry_wire::cold::ColdAction;
+use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{
     Alignment, DataAction, DataError, DataOutcome, DataReply, DataRequest, Mend, SnapshotAction,
 };
@@ -270,13 +270,14 @@ async fn carry_out(
     let Serving { replication, recovery, .. } = serving;
     let Work { request, payload, peer } = work;
     let no_payload = |outcome| (outcome, Bytes::new());
+    let hot_until = |offset| turn.passage.hot_until(offset);
     let saver = |since| Saver {
         blocks: Blocks { recovery, since, request },
         saved: &serving.saved,
         shares: &turn.shares,
         missing,
         until,
-        passage: &turn.passage,
+        hot_until: &hot_until,
     };
     let done = match (&request.action, turn.role) {
         (DataAction::Sync { ticket }, role) => {

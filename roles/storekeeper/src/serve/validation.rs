@@ -11,7 +11,7 @@ use ministry_types::limits::{
 use ministry_types::shadows::{SHADOW_SLOTS, Shadow};
 use ministry_types::tiers::SEGMENT_BYTES;
 use ministry_types::{ChunkNumber, Epoch, FsError, Incarnation, NodeId, ObjectId, TruncateMark};
-use ministry_wire::cold::ColdAction;
+use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{
     ALL_FILES, ChangeId, DataAction, DataError, DataRequest, Extent, Mend, PURGE_LIST_MAX,
     SnapshotAction,

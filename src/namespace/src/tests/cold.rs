@@ -176,7 +176,6 @@ fn records_and_garbage_migrate_without_their_file() {
     let (batch, numbers) = (BatchNumber(1), InodeSet::of([file.inode]));
     let migrate =
         |world: &mut World, step| world.must(&Command::Migration { epoch: world.epoch, step });
-    migrate(&mut file.world, MigrationStep::RetireRanges);
     migrate(&mut file.world, MigrationStep::Freeze(batch, numbers.clone()));
     let records = file.world.rules.export_part(&file.world.kv, &numbers, &[]).unwrap().records;
     let mut target = File { world: World::bare(MinistryId(2)), inode: file.inode };

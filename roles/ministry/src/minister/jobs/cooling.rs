@@ -10,7 +10,7 @@ use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::routing::Routing;
 use ministry_types::tiers::{Tier, TierId, TierPolicy, Tiers};
 use ministry_types::{InodeId, Timestamp};
-use ministry_wire::cold::ColdOrder;
+use ministry_wire::data::cold::ColdOrder;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::minister::Minister;

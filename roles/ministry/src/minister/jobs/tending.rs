@@ -7,7 +7,7 @@ use ministry_namespace::SegmentRow;
 use ministry_types::InodeId;
 use ministry_types::cold::{SegmentChange, SegmentStep, Stage};
 use ministry_types::tiers::{TierPolicy, Tiers};
-use ministry_wire::cold::ColdOrder;
+use ministry_wire::data::cold::ColdOrder;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

@@ -9,7 +9,7 @@ use ministry_types::cold::{LedgerReply, LedgerRequest, SegmentChange, SegmentId,
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::mutant;
-use ministry_wire::cold::{ColdAction, ColdOrder};
+use ministry_wire::data::cold::{ColdAction, ColdOrder};
 use ministry_wire::data::{DataAction, DataOutcome, DataRequest};
 use ministry_wire::minister::Refusal;
 use parking_lot::Mutex;

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use ministry_storage::{ChunkError, ChunkStore};
 use ministry_types::ObjectId;
-use ministry_wire::cold::ColdAction;
+use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{DataError, Extent};
 
 use super::Local;

@@ -28,7 +28,7 @@ pub(super) fn regions(bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
 }
 
 impl Master {
-    /// Carries out [`ministry_wire::cold::ColdOrder::Cool`]. It fails with [`DataError::Disk`] if the tier is to blame.
+    /// Carries out [`ministry_wire::data::cold::ColdOrder::Cool`]. It fails with [`DataError::Disk`] if the tier is to blame.
     pub(super) async fn cool(
         &self,
         start: u64,
@@ -138,7 +138,7 @@ impl Master {
         }
     }
 
-    /// Carries out [`ministry_wire::cold::ColdOrder::Release`].
+    /// Carries out [`ministry_wire::data::cold::ColdOrder::Release`].
     pub(super) async fn release(&self, start: u64, id: SegmentId) -> Result<(), DataError> {
         let Some(known) = self.reload(start, id).await? else { return Ok(()) };
         let place = self.lock(&known.bytes).await?;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ministry_types::cold::SegmentId;
 use ministry_types::{ChunkNumber, Epoch, ObjectId};
-use ministry_wire::cold::ColdOrder;
 use ministry_wire::data::DataError;
+use ministry_wire::data::cold::ColdOrder;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};

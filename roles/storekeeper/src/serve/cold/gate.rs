@@ -12,7 +12,7 @@ use ministry_types::Epoch;
 use ministry_types::cold::{Segment, Stage, is_marked};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::mutant;
-use ministry_wire::cold::ColdOrder;
+use ministry_wire::data::cold::ColdOrder;
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, SnapshotAction};
 use tokio::time::{Instant, timeout_at};
 

@@ -25,7 +25,7 @@ use ministry_roles_common::threads::Threads;
 use ministry_types::cold::{LedgerReply, LedgerRequest};
 use ministry_types::tiers::Tiers;
 use ministry_types::{Epoch, ObjectId};
-use ministry_wire::cold::ColdOrder;
+use ministry_wire::data::cold::ColdOrder;
 use ministry_wire::data::{DataError, DataOutcome};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;

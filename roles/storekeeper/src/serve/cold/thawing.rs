@@ -3,7 +3,7 @@
 use ministry_types::cold::{Segment, SegmentChange, SegmentId, SegmentStep, Stage};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::mutant;
-use ministry_wire::cold::ColdAction;
+use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{DataAction, DataError, Extent};
 
 use super::cooling::regions;

@@ -24,7 +24,6 @@ use crate::recovery::{confirmation, on_demand, presence};
 use crate::replication::forwarding::{Missing, Share};
 use crate::replication::range_locks::{Claim, Place};
 use crate::serve::changes::change_all;
-use crate::serve::cold::gate::Passage;
 
 /// A write that continues so many saved bytes counts as sequential, and saves ahead.
 const SEQUENTIAL_BYTES: u64 = 64 << 10;
@@ -47,7 +46,8 @@ pub struct Saver<'a> {
     pub shares: &'a [Share],
     pub missing: &'a Missing,
     pub until: Instant,
-    pub passage: &'a Passage,
+    /// Returns the first cold byte from an offset on.
+    pub hot_until: &'a (dyn Fn(u64) -> u64 + Sync),
 }
 
 impl Saver<'_> {
@@ -144,7 +144,7 @@ impl Saver<'_> {
             let ahead = Some(before.end - before.start)
                 .filter(|run| *run >= SEQUENTIAL_BYTES && may_save_ahead);
             let reach = (before.end + ahead.unwrap_or(0).min(REGION_BYTES)).min(shadow.end);
-            let hot = Some(self.passage.hot_until(bytes.start))
+            let hot = Some((self.hot_until)(bytes.start))
                 .filter(|_| !mutant!("cold-hole-is-saved-ahead"));
             let reach = reach.min(hot.unwrap_or(u64::MAX));
             (before.end < bytes.end).then(|| whole(before.end..bytes.end.max(reach)))

@@ -6,7 +6,7 @@ use ministry_types::cold::SegmentId;
 use ministry_types::tiers::TierId;
 use serde::{Deserialize, Serialize};
 
-use crate::data::Extent;
+use super::Extent;
 
 /// The action of [`crate::data::DataAction::Cold`]. It ignores truncate marks, and saves nothing for snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
