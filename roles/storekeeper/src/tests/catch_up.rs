@@ -158,11 +158,8 @@ async fn members_return_to_a_master_with_damaged_blocks_and_repair_only_what_is_
     let (client, inode, members) = (cluster.client(1), cluster.inode_in(0), cluster.members(0));
     client.write(inode, 0, bytes(1, 40_000), CHUNK, &[], soon()).await.unwrap();
     // After an unclean stop, the members are compared where they were writing.
-    for member in &members[1..] {
-        cluster.kill(*member);
-        cluster.start(*member);
-    }
-    // The master is left alone, and has a newer block than the others.
+    members[1..].iter().for_each(|member| cluster.kill(*member));
+    // The master is left alone, and has a newer block than the others. It knows nothing of that write, so they must not return before.
     cluster.order(0, members[0], &members[..1]);
     let (object, master) = (ObjectId { inode, shard: ShardId(0) }, &cluster.stores[&members[0]]);
     master.write(object, 32_768, &[7; 4096], None, &[]).unwrap();
@@ -171,6 +168,7 @@ async fn members_return_to_a_master_with_damaged_blocks_and_repair_only_what_is_
     }
     let sums = data_path(object).replace(".data", ".sum");
     assert!(cluster.disks[&members[0]].damage(&sums, 4096 + 4 * 4, 1));
+    members[1..].iter().for_each(|member| cluster.start(*member));
     cluster.govern();
     cluster.until_whole().await;
     let read = client.read(inode, 0, 32_768, CHUNK, &[], soon()).await.unwrap();
