@@ -62,6 +62,7 @@ install_prometheus() {
 install_further_tools() {
     install_first_tools
     ministry_require make fio stress-ng xfsprogs:mkfs.xfs btrfs-progs:mkfs.btrfs chromium restic systemd:systemctl
+    ministry_require curl ceph-mon ceph-osd radosgw
     install_ganesha
     install_crate fsx 0.3.2 2
     install_prometheus

@@ -7,7 +7,7 @@ FROM debian:12-slim
 COPY ministry_*.deb /tmp/
 # hadolint ignore=DL3008
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends /tmp/ministry_*.deb fuse3 \
+    && apt-get install --yes --no-install-recommends /tmp/ministry_*.deb ca-certificates fuse3 \
     && rm -rf /var/lib/apt/lists/* /tmp/ministry_*.deb
 
 COPY node /usr/local/bin/ministry-node

@@ -66,6 +66,30 @@ groups:
         annotations:
           summary: 'A backup is overdue.'
           runbook_url: docs/operations/runbooks/backup-overdue.md
+      - alert: MinistryTierUnreachable
+        expr: 'ministry_node_tier_unreachable > 0'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Node {{ $labels.node }} cannot use the tier {{ $labels.tier }}.'
+          runbook_url: docs/operations/runbooks/tier-unreachable.md
+      - alert: MinistryTierPaused
+        expr: 'ministry_president_tier_paused > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The tier {{ $labels.tier }} is paused.'
+          runbook_url: docs/operations/runbooks/tier-paused.md
+      - alert: MinistryColdDataDamaged
+        expr: 'ministry_president_tier_bytes{state=~"degraded|unreadable"} > 0'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Bytes in the tier {{ $labels.tier }} are {{ $labels.state }}.'
+          runbook_url: docs/operations/runbooks/cold-data-damaged.md
       - alert: MinistrySnapshotsFillDisks
         expr: 'increase(ministry_storekeeper_saved_bytes_total[1d]) > ministry_node_disk_available_bytes and ministry_node_disk_available_bytes / ministry_node_disk_bytes < 0.25'
         for: 5m

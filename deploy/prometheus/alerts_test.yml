@@ -157,6 +157,64 @@ tests:
             exp_annotations:
               summary: 'A backup is overdue.'
               runbook_url: docs/operations/runbooks/backup-overdue.md
+  - name: MinistryTierUnreachable
+    interval: 15s
+    input_series:
+      - series: 'ministry_node_tier_unreachable{node="aa",tier="cloud"}'
+        values: '1x120'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryTierUnreachable
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: MinistryTierUnreachable
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              tier: 'cloud'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Node aa cannot use the tier cloud.'
+              runbook_url: docs/operations/runbooks/tier-unreachable.md
+  - name: MinistryTierPaused
+    interval: 15s
+    input_series:
+      - series: 'ministry_president_tier_paused{node="aa",tier="cloud"}'
+        values: '1x120'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryTierPaused
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: MinistryTierPaused
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              tier: 'cloud'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'The tier cloud is paused.'
+              runbook_url: docs/operations/runbooks/tier-paused.md
+  - name: MinistryColdDataDamaged
+    interval: 15s
+    input_series:
+      - series: 'ministry_president_tier_bytes{node="aa",tier="cloud",state="unreadable"}'
+        values: '1x120'
+    alert_rule_test:
+      - eval_time: 0s
+        alertname: MinistryColdDataDamaged
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: MinistryColdDataDamaged
+        exp_alerts:
+          - exp_labels:
+              node: 'aa'
+              tier: 'cloud'
+              state: 'unreadable'
+              severity: 'warning'
+            exp_annotations:
+              summary: 'Bytes in the tier cloud are unreadable.'
+              runbook_url: docs/operations/runbooks/cold-data-damaged.md
   - name: MinistrySnapshotsFillDisks
     interval: 15s
     input_series:

@@ -61,6 +61,7 @@ fn dependencies_point_in_one_direction() {
         ("namespace", &["types"]),
         ("storage", &["types", "telemetry"]),
         ("cold", &["types"]),
+        ("bucket", &["types", "cold"]),
         ("telemetry", &["types"]),
         ("report", &["types", "wire"]),
         ("check", &["types", "wire", "transport"]),
@@ -147,6 +148,7 @@ fn dependencies_point_in_one_direction() {
                 "telemetry",
                 "report",
                 "check",
+                "bucket",
             ],
         ),
         (

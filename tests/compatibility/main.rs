@@ -28,6 +28,7 @@ mod api_types;
 mod arbitrary;
 mod certificates;
 mod chunk_store;
+mod cold_files;
 mod declarations;
 mod encodings;
 mod folders;

@@ -22,9 +22,15 @@ const MINUTE: Duration = Duration::from_secs(60);
 const WINDOW: u64 = 200_000;
 
 pub fn old_programs() -> PathBuf {
-    std::env::var_os("MINISTRY_OLD_BIN").map(PathBuf::from).unwrap_or_else(|| {
+    programs_of(Release::last_name())
+}
+
+/// The same for any release.
+pub fn programs_of(release: &str) -> PathBuf {
+    let given = std::env::var_os("MINISTRY_OLD_BIN").filter(|_| release == Release::last_name());
+    given.map(PathBuf::from).unwrap_or_else(|| {
         let script = Program::new(source::root().join("tests/compatibility/programs"));
-        script.arg(Release::last_name()).within(120 * MINUTE).ok().trim_end().into()
+        script.arg(release).within(120 * MINUTE).ok().trim_end().into()
     })
 }
 

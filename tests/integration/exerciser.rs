@@ -40,9 +40,22 @@ copy_file_range = 3
 ";
 
 fn exercise(folder: &Path, scratch: &Path, seed: u32, operations: u64) {
+    let began = Instant::now();
+    fsx(folder, scratch, seed, operations).ok();
+    println!("seed {seed}: {operations} operations in {:.1} s", began.elapsed().as_secs_f64());
+}
+
+/// Runs fsx, which is stopped for a while now and then, so that its file can cool.
+pub fn exercise_with_pauses(folder: &Path, scratch: &Path, seed: u32) {
+    let pauses = r#""$@" & id=$!
+        while sleep 0.2 && kill -STOP $id 2>/dev/null; do sleep 1.5; kill -CONT $id; done
+        wait $id"#;
+    fsx(folder, scratch, seed, 300).through(["bash", "-c", pauses, "-"]).ok();
+}
+
+fn fsx(folder: &Path, scratch: &Path, seed: u32, operations: u64) -> Program {
     let settings = scratch.join(format!("fsx-{seed}.toml"));
     std::fs::write(&settings, SETTINGS).unwrap();
-    let began = Instant::now();
     Program::new(tool("fsx"))
         .args(["-S", &seed.to_string(), "-N", &operations.to_string(), "-f"])
         .arg(&settings)
@@ -50,8 +63,6 @@ fn exercise(folder: &Path, scratch: &Path, seed: u32, operations: u64) {
         .arg(scratch)
         .arg(folder.join(format!("fsx-{seed}")))
         .within(60 * MINUTE)
-        .ok();
-    println!("seed {seed}: {operations} operations in {:.1} s", began.elapsed().as_secs_f64());
 }
 
 #[test]

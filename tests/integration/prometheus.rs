@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ministry_telemetry::dashboards::{self, Dashboard};
+use ministry_tests::bucket::Bucket;
+use ministry_tests::tiers;
 use ministry_tests::cluster::binaries;
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::sizes::is_long;
@@ -160,8 +162,8 @@ fn work(cluster: &Cluster) {
 
 #[test]
 fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
-    let mut cluster =
-        Cluster::with(Plan { nodes: 3, disk_bytes: Some(DISK_BYTES), ..Plan::default() });
+    let (bucket, plan) = (Bucket::start(), Plan { nodes: 3, ..Plan::default() });
+    let mut cluster = bucket.cluster(Plan { disk_bytes: Some(DISK_BYTES), ..plan });
     let address = cluster.ports().spare(1);
     cluster.add_mount_with(&format!("metrics={address},cache=full"));
     let mut prometheus = Prometheus::start(&cluster, &address);
@@ -216,6 +218,7 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     slow_a_transaction(&mut cluster, &mut prometheus);
     slow_a_migration(&mut cluster, &mut prometheus);
     overload_without_relief(&cluster, &mut prometheus);
+    spoil_a_tier(&cluster, &bucket, &mut prometheus);
     run_another_version(&mut cluster, &mut prometheus);
 
     cluster.start_node_with(
@@ -303,6 +306,28 @@ fn damage(cluster: &Cluster, prometheus: &mut Prometheus) {
     replica.write_all_at(b"damage", 5_000).unwrap();
     cluster.ctl(&["scrub", "--wait"]).ok();
     prometheus.fires(&["DamagedBlocks"], || {});
+}
+
+fn spoil_a_tier(cluster: &Cluster, bucket: &Bucket, prometheus: &mut Prometheus) {
+    let directory = cluster.mount(0).join("cold");
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("file"), tree::bytes(1, tiers::SEGMENT)).unwrap();
+    tiers::create_cloud(cluster, bucket);
+    tiers::tier(cluster, "set :/cold cloud --after 0s --wait").ok();
+    bucket.set(&bucket.list("/pieces/")[0], None);
+    tiers::tier(cluster, "check cloud").fails();
+    let own = bucket.list("/beats/").remove(0);
+    bucket.set(&format!("{}/7", own.rsplit_once('/').unwrap().0), Some(b""));
+    prometheus.fires(&["ColdDataDamaged", "TierPaused"], || {});
+    bucket.grant("cloud", "stranger");
+    prometheus.fires(&["TierUnreachable"], || drop(tiers::status(cluster)));
+    bucket.grant("cloud", "owner");
+    fs::remove_file(directory.join("file")).unwrap();
+    wait::until_true(MINUTE, "the tier works", || {
+        tiers::status(cluster)["failures"].as_object().unwrap().is_empty()
+    });
+    bucket.set(&format!("{}/7", own.rsplit_once('/').unwrap().0), None);
+    tiers::tier(cluster, "claim cloud").ok();
 }
 
 fn fill_a_disk(cluster: &Cluster, prometheus: &mut Prometheus) {

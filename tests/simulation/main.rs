@@ -28,6 +28,7 @@ mod counters;
 mod episodes;
 mod faults;
 mod files;
+mod fragments;
 mod fsck;
 mod generator;
 mod group_splits;

@@ -32,6 +32,8 @@ struct Promise {
 struct State {
     disks: BTreeMap<usize, MemoryDisk>,
     promises: BTreeMap<InodeId, Vec<Promise>>,
+    /// The paths of the fragments that nodes have deleted since the last look.
+    deleted_fragments: Vec<String>,
 }
 
 /// The promised bytes, and the disks that must have them. Clones share both.
@@ -49,6 +51,10 @@ impl RightCopies {
     pub fn watch(&self, node: usize, disk: &MemoryDisk) -> Arc<dyn Disk> {
         self.0.lock().disks.insert(node, disk.clone());
         Arc::new(WatchedDisk { inner: disk.clone(), copies: self.clone() })
+    }
+
+    pub fn take_deleted_fragments(&self) -> Vec<String> {
+        std::mem::take(&mut self.0.lock().deleted_fragments)
     }
 
     /// Promises the bytes of a file that has only this object.
@@ -156,6 +162,9 @@ impl Disk for WatchedDisk {
     fn remove(&self, path: &str) -> io::Result<bool> {
         let result = self.inner.remove(path);
         self.copies.check_path(path, EVERYTHING, "a removal");
+        if path.starts_with("fragments/") {
+            self.copies.0.lock().deleted_fragments.push(path.to_owned());
+        }
         result
     }
 

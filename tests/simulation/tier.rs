@@ -4,22 +4,25 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_namespace::{GarbageRow, Namespace, SegmentRow};
 use ministry_roles::cold::{
-    Entropy, Item, MemoryShelf, Piece, Shelf, ShelfCall, ShelfError, Shelves,
+    Entropy, Item, MemoryShelf, Pieces, Shelf, ShelfCall, ShelfError, Shelves,
 };
-use ministry_types::cold::{Segment, SegmentId};
+use ministry_storage::fragments::fragment_path;
+use ministry_types::cold::{Fragment, Segment, SegmentId};
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::BLOCK_BYTES;
-use ministry_types::tiers::BeatName;
+use ministry_types::tiers::{BeatName, Bucket, Place};
 use ministry_types::{InodeId, Timestamp};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 
+use crate::fragments::Disks;
 use crate::run::Run;
 use crate::trace;
 
@@ -55,27 +58,6 @@ impl SharedTier {
             true => Err(ShelfError::Unavailable("it is down".to_owned())),
             false => Ok(()),
         }
-    }
-
-    /// Puts the bytes of the segments that are in the tier over those of a replica. `None`: a piece is lost.
-    pub fn overlay(&self, inode: InodeId, records: &[Segment], bytes: &mut [u8]) -> Option<()> {
-        let pieces = self.items.pieces();
-        for segment in records.iter().filter(|of| of.is_in_tier()) {
-            let piece = Piece::of(inode, segment);
-            let blocks = piece.open(&piece.blocks(), pieces.get(&segment.id)?).ok()?;
-            let mut plain = Vec::new();
-            let numbers = (0..).filter(|at| segment.content.has(*at));
-            for (block, at) in blocks.chunks(BLOCK_BYTES).zip(numbers) {
-                plain.resize(at as usize * BLOCK_BYTES, 0);
-                plain.extend_from_slice(block);
-            }
-            plain.truncate((segment.end(u64::MAX) - segment.bytes.start) as usize);
-            let [start, end] =
-                [segment.bytes.start, segment.bytes.end].map(|at| bytes.len().min(at as usize));
-            plain.resize(end - start, 0);
-            bytes[start..end].copy_from_slice(&plain);
-        }
-        Some(())
     }
 }
 
@@ -119,10 +101,43 @@ impl Shelf for SharedTier {
     }
 }
 
-/// Checks that no minister has a record of a piece that has just been deleted.
+/// Returns access to all pieces, which takes no time.
+pub fn pieces(run: &Run) -> Pieces {
+    let shelf = Arc::new(MemoryShelf::new(Timestamp::default));
+    for (id, bytes) in run.world.tier.items.pieces() {
+        shelf.set(Item::Piece(id), Some(bytes));
+    }
+    let shelves: Shelves = Arc::new(move |_| Ok(Arc::clone(&shelf) as Arc<dyn Shelf>));
+    Pieces { holders: Arc::new(Disks::of(&run.world)), ..Pieces::of_buckets(shelves) }
+}
+
+/// Puts the bytes of the segments that are in the tier over those of a replica. `None`: a piece is lost.
+pub fn overlay(run: &Run, inode: InodeId, records: &[Segment], bytes: &mut [u8]) -> Option<()> {
+    let (pieces, map) = (pieces(run), run.routing());
+    for segment in records.iter().filter(|of| of.is_in_tier()) {
+        let read =
+            pieces.open(map.tiers.get(segment.tier)?, (inode, segment), 0..segment.content.count());
+        let blocks = block_on(read).ok()?;
+        let mut plain = Vec::new();
+        let numbers = (0..).filter(|at| segment.content.has(*at));
+        for (block, at) in blocks.chunks(BLOCK_BYTES).zip(numbers) {
+            plain.resize(at as usize * BLOCK_BYTES, 0);
+            plain.extend_from_slice(block);
+        }
+        plain.truncate((segment.end(u64::MAX) - segment.bytes.start) as usize);
+        let [start, end] =
+            [segment.bytes.start, segment.bytes.end].map(|at| bytes.len().min(at as usize));
+        plain.resize(end - start, 0);
+        bytes[start..end].copy_from_slice(&plain);
+    }
+    Some(())
+}
+
+/// Checks that no minister has a record of a piece or fragment that has just been deleted.
 pub fn check_deletions(run: &Run) {
     let deleted = std::mem::take(&mut *run.world.tier.deleted.lock());
-    if deleted.is_empty() {
+    let fragments = run.world.right_copies.take_deleted_fragments();
+    if deleted.is_empty() && fragments.is_empty() {
         return;
     }
     for (id, ministry) in &run.map().ministries {
@@ -136,12 +151,29 @@ pub fn check_deletions(run: &Run) {
             .segment_page(&**state, Default::default(), usize::MAX)
             .expect("memory can be read");
         let is_lost = |row: &&SegmentRow| {
-            deleted.contains(&row.segment.id) && run.map().ownership.owner(row.inode) == Some(*id)
+            let Segment { id: piece, stripe, .. } = &row.segment;
+            let is_deleted = |of: &Fragment| fragments.contains(&fragment_path(*piece, of.serial));
+            (deleted.contains(piece) || stripe.fragments.iter().any(is_deleted))
+                && run.map().ownership.owner(row.inode) == Some(*id)
         };
         if let Some(row) = rows.iter().find(is_lost) {
             trace::breach(format_args!("the piece of {row:?} is deleted"));
         }
     }
+}
+
+/// Runs a call of [`pieces`], which never waits for anything.
+pub fn block_on<T>(call: impl Future<Output = T>) -> T {
+    let (mut call, mut context) = (std::pin::pin!(call), Context::from_waker(Waker::noop()));
+    loop {
+        if let Poll::Ready(result) = call.as_mut().poll(&mut context) {
+            return result;
+        }
+    }
+}
+
+pub fn bucket() -> Place {
+    Place::Bucket(Bucket::parse("s3://simulated", None, None).expect("a bucket"))
 }
 
 pub fn entropy(seed: u64) -> Entropy {

@@ -7,6 +7,7 @@
 //!
 //! When a test ends for any reason, it leaves no process, mount or folder behind.
 
+pub mod bucket;
 pub mod cluster;
 mod fake_clock;
 pub mod library;
@@ -24,6 +25,7 @@ pub mod sandbox;
 pub mod sizes;
 pub mod stalls;
 pub mod threads;
+pub mod tiers;
 pub mod tree;
 pub mod upheaval;
 pub mod wait;

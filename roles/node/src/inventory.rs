@@ -65,7 +65,8 @@ pub(crate) async fn take(source: &StatusSource) -> Inventory {
         let asked = Vec::from_iter(alive.map(|(node, ..)| snapshot_bytes(source, node)));
         join_all(asked).await.into_iter().try_fold(0, |sum: u64, part| sum.checked_add(part?))
     };
-    let (usage, trash, snapshot_bytes) = tokio::join!(usage, trash, kept);
+    let (usage, trash, snapshot_bytes, cold) =
+        tokio::join!(usage, trash, kept, crate::cold_status::take(source));
     let mut taken = BTreeMap::<VolumeId, (u32, _)>::new();
     for row in snapshots.rows.values() {
         let (count, newest) = taken.entry(row.volume).or_default();
@@ -100,6 +101,7 @@ pub(crate) async fn take(source: &StatusSource) -> Inventory {
         is_rotating: government.rotation().phase.is_some(),
         losses,
         exposed,
+        cold,
     }
 }
 

@@ -18,6 +18,8 @@
 mod black_holes;
 mod client_reports;
 mod clock_exchange;
+mod cold_status;
+mod cold_watch;
 mod contacts;
 mod cut_links;
 mod discovery;
@@ -39,6 +41,7 @@ mod state_compaction;
 mod state_sizes;
 mod status;
 pub mod stored_state;
+mod tiering;
 mod twins;
 mod view;
 

@@ -59,6 +59,7 @@ use crate::services::ServiceRouter;
 use crate::state_sizes::StateSizes;
 use crate::status::StatusSource;
 use crate::storekeeper::{ColdEnvironment, Storekeeper, Threads};
+use crate::tiering::Tiering;
 pub use crate::view::NodeView;
 use crate::{state_compaction, twins};
 
@@ -88,7 +89,7 @@ pub struct Parts {
     pub chunks: Arc<ChunkStore>,
     /// Storage for the history of the balancer.
     pub history: Arc<dyn Disk>,
-    /// Storage for cold data.
+    /// The buckets of cold data.
     pub shelves: Shelves,
     /// Random bytes for the ids and keys of cold data.
     pub entropy: Entropy,
@@ -181,11 +182,16 @@ impl Node {
         let clock = Arc::clone(&log.clock) as Arc<dyn Clock>;
 
         let (governed, tiered) = (Arc::clone(&log.machine), Arc::clone(&log.machine));
+        let tiering = Arc::new(Tiering::new(
+            &log,
+            peers.clone(),
+            (chunks.fragments(), threads),
+            (Arc::clone(&parts.shelves), Arc::clone(&parts.entropy)),
+        ));
         let cold = ColdEnvironment {
             ledger: crate::registry::ledger(peers.clone(), log.map()),
             tiers: Arc::new(move || Arc::clone(tiered.government().tiers())),
-            shelves: Arc::clone(&parts.shelves),
-            entropy: Arc::clone(&parts.entropy),
+            pieces: tiering.pieces.clone(),
         };
         let storekeeper = Arc::new(Storekeeper::new(
             me,
@@ -223,7 +229,9 @@ impl Node {
             clerk_reads: parts.clerk_reads,
             client_slices: Arc::clone(&client_slices),
             disk: Arc::clone(&disk),
-            shelves: Arc::clone(&parts.shelves),
+            pieces: tiering.pieces.clone(),
+            repair_turn: Arc::default(),
+            move_data_after: parts.recovery.move_data_after.get(),
         };
         let replicas = Arc::new(Replicas::new(context, groups.clone(), Arc::clone(&kv)));
         let usage = KnownUsage::default();
@@ -253,6 +261,7 @@ impl Node {
             rotator: Arc::new(Rotator::new(log.clone(), Arc::clone(&calls), Arc::clone(&security))),
             contacts: Arc::new(Contacts::new(log.clone(), Arc::clone(&calls))),
             snapshot_space: Arc::default(),
+            tiering: Arc::clone(&tiering),
             discovery: Arc::clone(&discovery),
             recovery: parts.recovery,
             log: log.clone(),
@@ -272,6 +281,7 @@ impl Node {
             snapshots: Arc::clone(&status.snapshots),
             shelves: parts.shelves,
             entropy: parts.entropy,
+            saved_bytes: Arc::clone(&tiering.saved_bytes),
             founding: parts.founding,
             recovery: parts.recovery,
         };
@@ -292,6 +302,7 @@ impl Node {
             tasks.spawn(Arc::clone(&status.rotator).run());
             let space = Arc::clone(&status.snapshot_space);
             tasks.spawn(space.run(log.clone(), Arc::clone(&replicas), Arc::clone(&storekeeper)));
+            tasks.spawn(Arc::clone(&tiering.buckets).run(log.clone()));
             // Before the first handshake, which an earlier authority alone must not pass.
             let government = log.government();
             revocations.set(log.revoked_ids(&security));
@@ -312,6 +323,7 @@ impl Node {
                 .follow_revocations(revocations, security, move |state| rotator.follow(state)),
         );
         tasks.spawn(president::run_when_elected(Arc::new(president)));
+        tasks.spawn(crate::cold_watch::run(Arc::clone(&status)));
         let logs = groups.clone();
         let bound_logs = move |free| logs.set_free_space(free);
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads, bound_logs));

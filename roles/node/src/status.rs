@@ -22,6 +22,7 @@ use crate::president::{
 use crate::reporter::KnownUsage;
 use crate::rotation::Rotator;
 use crate::snapshot_space::SnapshotSpace;
+use crate::tiering::Tiering;
 
 /// The sources of the cluster's status.
 pub struct StatusSource {
@@ -37,6 +38,7 @@ pub struct StatusSource {
     pub(crate) contacts: Arc<Contacts>,
     pub(crate) rotator: Arc<Rotator>,
     pub(crate) snapshot_space: Arc<SnapshotSpace>,
+    pub(crate) tiering: Arc<Tiering>,
 }
 
 impl StatusSource {

@@ -28,6 +28,7 @@ pub mod retention;
 pub mod settings;
 pub mod snapshots;
 pub mod target;
+pub mod tiers;
 pub mod values;
 pub mod volumes;
 pub mod watchdog;

@@ -5,6 +5,7 @@ mod file;
 mod links;
 mod plan;
 mod steps;
+mod tiers;
 
 use std::fs::File;
 use std::path::Path;

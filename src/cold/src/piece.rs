@@ -63,8 +63,7 @@ impl<'a> Piece<'a> {
 
     /// Returns where it has a unit, or all its blocks.
     pub fn sealed_bytes(&self, blocks: &Range<u64>) -> Range<u64> {
-        let offset = |block: u64| block * BLOCK + block.div_ceil(FRAME_BLOCKS) * TAG_BYTES as u64;
-        offset(blocks.start)..offset(blocks.end)
+        sealed_size(blocks.start)..sealed_size(blocks.end)
     }
 
     /// Returns the piece. `data` has the whole blocks that the record [describes](describe).
@@ -101,6 +100,11 @@ impl<'a> Piece<'a> {
     }
 }
 
+/// Returns the bytes that so many blocks take in a piece.
+pub(crate) fn sealed_size(blocks: u64) -> u64 {
+    blocks * BLOCK + blocks.div_ceil(FRAME_BLOCKS) * TAG_BYTES as u64
+}
+
 fn nonce(frame: u64) -> Nonce {
     let mut bytes = [0; NONCE_LEN];
     bytes[NONCE_LEN - 8..].copy_from_slice(&frame.to_be_bytes());
@@ -122,6 +126,7 @@ mod tests {
         let mut data = Vec::from_iter((0..600 * BLOCK_BYTES).map(|at| byte(at / BLOCK_BYTES)));
         data[599 * BLOCK_BYTES + 5..].fill(0);
         let segment = Segment {
+            stripe: Default::default(),
             bytes: SEGMENT_BYTES..2 * SEGMENT_BYTES,
             id: SegmentId([1; 16]),
             tier: TierId(1),

@@ -1,4 +1,4 @@
-//! What a node needs from outside for cold data.
+//! What a node needs from outside for cold data in buckets.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +23,7 @@ pub enum Item {
 /// A call of a [`Shelf`]. It can take any time, so its caller sets a limit.
 pub type ShelfCall<'a, T> = BoxFuture<'a, Result<T, ShelfError>>;
 
-/// Stores the items of one tier.
+/// Stores the items of one tier in a bucket.
 pub trait Shelf: Send + Sync {
     /// Stores a new item durably.
     fn put(&self, item: Item, bytes: Bytes) -> ShelfCall<'_, ()>;
@@ -41,8 +41,8 @@ pub trait Shelf: Send + Sync {
 /// Why a call of a [`Shelf`] has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ShelfError {
-    /// The shelf answers, and lacks the piece.
-    #[error("the piece is missing")]
+    /// The tier answers, and lacks the piece or has other bytes.
+    #[error("the piece is missing or damaged")]
     Missing,
     /// It may work later.
     #[error("{0}")]
@@ -52,7 +52,7 @@ pub enum ShelfError {
 /// Returns the shelf of a tier, or why this node cannot use it.
 pub type Shelves = Arc<dyn Fn(&Tier) -> Result<Arc<dyn Shelf>, String> + Send + Sync>;
 
-/// Returns the shelves of a node that reaches no tier.
+/// Returns the shelves of a node that reaches no bucket.
 pub fn no_shelves() -> Shelves {
     Arc::new(|_| Err("this node has no access to it".to_owned()))
 }
@@ -64,4 +64,12 @@ pub type Entropy = Arc<dyn Fn(&mut [u8]) + Send + Sync>;
 pub fn system_entropy() -> Entropy {
     let random = SystemRandom::new();
     Arc::new(move |bytes| random.fill(bytes).expect("the kernel has random bytes"))
+}
+
+/// Runs work that computes for long, on another thread if there is one.
+pub type Compute = Arc<dyn Fn(Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// Returns a [`Compute`] that uses the calling thread.
+pub fn in_place() -> Compute {
+    Arc::new(|work| Box::pin(async move { work() }))
 }

@@ -22,6 +22,7 @@ mod node;
 pub mod revive;
 pub mod snapshot;
 pub mod stash;
+pub mod tier;
 pub mod trash;
 pub mod usage;
 pub mod volume;
@@ -188,10 +189,13 @@ pub enum Command {
     /// Take, list and delete snapshots: read-only copies of one moment of a volume.
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Move quiet files to a bucket or to an erasure code, where they take less space.
+    #[command(subcommand)]
+    Tier(tier::TierCommand),
     /// Record backups, so that the cluster warns of an overdue one.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Save the volumes, quotas, trashes, schedules, pools and grants in a file, and restore them.
+    /// Save the volumes, quotas, trashes, schedules, pools, tiers and grants in a file, and restore them.
     #[command(subcommand)]
     Settings(backup::SettingsCommand),
     /// Manage volumes: the trees that have quotas, a trash or limited clients.

@@ -481,6 +481,12 @@ pub fn place(place: &WhereOut, names: &NodeNames) -> String {
         _ => "none".to_owned(),
     };
     line("data", layout);
+    match &place.cold_bytes {
+        Some(tiers) => tiers
+            .iter()
+            .for_each(|(name, size)| line("cold", format!("{} in the tier {name}", bytes(*size)))),
+        None => line("cold", "not known, because its minister does not answer".to_owned()),
+    }
     let mut leases = std::collections::BTreeMap::<&str, u32>::new();
     place.leases.iter().for_each(|lease| *leases.entry(&lease.lease).or_default() += 1);
     let leases: Vec<String> =
@@ -580,6 +586,7 @@ mod tests {
             replicas: vec![replica("master"), replica("slave"), replica("slave")],
         };
         let found = WhereOut {
+            cold_bytes: Some(Default::default()),
             leases: Vec::new(),
             path: "/data".into(),
             inode: 1 << 40,

@@ -30,10 +30,12 @@ use std::{fs, io};
 use ministry_check::paths::{NoPath, Paths};
 use ministry_roles::node::Node;
 use ministry_storage::chunk_store::{data_path, object_of_file};
-use ministry_types::check::{BATCH, Probe, Probed};
+use ministry_types::check::{BATCH, InodeFacts, Probe, Probed};
 use ministry_types::cold::is_marked;
 use ministry_types::government::ClusterMap;
 use ministry_types::settings::NodeSettings;
+use ministry_types::tiers::Tiers;
+use ministry_types::volumes::VolumeId;
 use ministry_types::{NodeId, ObjectId};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -60,22 +62,51 @@ pub async fn run(node: &Node, folder: &DataFolder, settings: &NodeSettings) -> I
         return std::future::pending().await;
     }
     let tree = FileTree { me: folder.node, chunks: folder.store("chunks"), top, log: PassLog(log) };
+    let mut maps = node.routing();
     loop {
-        sleep(every).await;
-        metrics::counter!("ministry_node_link_passes_total").increment(1);
-        if let Err(error) = tree.pass(node).await {
-            tracing::warn!(%error, "the folder 'files' is not complete");
+        let policies = cooled(&maps.borrow().tiers);
+        let passes = async {
+            let first = policies.clone();
+            if let Err(error) = tree.on_disk(move |tree| tree.begin_with(&first)).await {
+                tracing::warn!(%error, "the folder 'files' may have files that lack their cold bytes");
+            }
+            loop {
+                sleep(every).await;
+                metrics::counter!("ministry_node_link_passes_total").increment(1);
+                if let Err(error) = tree.pass(node).await {
+                    tracing::warn!(%error, "the folder 'files' is not complete");
+                }
+            }
+        };
+        let changed = async { maps.wait_for(|map| cooled(&map.tiers) != policies).await.is_ok() };
+        tokio::select! {
+            () = passes => {}
+            true = changed => {}
         }
     }
+}
+
+/// Returns a text that changes whenever further files can cool. It is empty if none can.
+fn cooled(tiers: &Tiers) -> String {
+    let all = tiers.policies().iter().map(|(volume, policy)| (volume, policy.tier().is_some()));
+    let lines = all.clone().map(|(volume, cools)| format!("{volume} {cools}\n"));
+    if all.into_iter().any(|(_, cools)| cools) { lines.collect() } else { String::new() }
 }
 
 /// What a pass asks of the cluster.
 trait Metadata {
     fn cluster_map(&self) -> Arc<ClusterMap>;
+    /// Returns whether the files of a volume can cool.
+    fn cools(&self, volume: VolumeId) -> bool;
     async fn ask(&self, probes: Vec<Probe>) -> Vec<Probed>;
 }
 
 impl Metadata for Node {
+    fn cools(&self, volume: VolumeId) -> bool {
+        let map = Arc::clone(&self.routing().borrow());
+        map.tiers.policy(&map.volumes, volume).is_some_and(|policy| policy.tier().is_some())
+    }
+
     fn cluster_map(&self) -> Arc<ClusterMap> {
         Arc::clone(&self.map().borrow())
     }
@@ -111,6 +142,20 @@ struct FileTree {
 }
 
 impl FileTree {
+    /// Removes all links at once if they were made under other policies. A pass would be too late for the first release.
+    fn begin_with(&self, policies: &str) -> io::Result<()> {
+        let (known, old) = (self.top.with_extension("policies"), self.top.with_extension("old"));
+        if if_present(fs::read(&known))?.unwrap_or_default() != policies.as_bytes() {
+            if !policies.is_empty() {
+                remove(&old)?;
+                if_present(fs::rename(&self.top, &old))?;
+                remove(&self.log.0)?;
+            }
+            fs::write(known, policies)?;
+        }
+        remove(&old)
+    }
+
     /// Makes a pass, or completes an interrupted one.
     async fn pass(&self, metadata: &impl Metadata) -> io::Result<()> {
         let (mut next, mut failure) = (self.on_disk(|tree| tree.log.position()).await?, None);
@@ -171,7 +216,14 @@ impl FileTree {
             // Objects of a group that this node has left are outdated.
             mine.extend(group.members.contains(&self.me).then_some(*object));
         }
-        let files = metadata.ask(mine.iter().map(|of| Probe::Inode(of.inode)).collect()).await;
+        let mut files = metadata.ask(mine.iter().map(|of| Probe::Inode(of.inode)).collect()).await;
+        // `cp` would take the holes of cold segments for zeros.
+        let can_be_cold =
+            |of: &InodeFacts| is_marked(of.truncate_sequence) || metadata.cools(of.label.volume);
+        files
+            .iter_mut()
+            .filter(|of| of.facts().is_some_and(can_be_cold))
+            .for_each(|of| *of = Probed::Absent);
         let names = files.iter().filter_map(Probed::facts).flat_map(|of| &of.backlinks);
         let paths =
             Paths::read(names.copied().collect(), async |probes| metadata.ask(probes).await).await;
@@ -182,10 +234,7 @@ impl FileTree {
         let is_unknown = matches!(file, Probed::Unknown | Probed::Unreadable);
         let mut wanted =
             Wanted { object: self.chunks.join(data_path(object)), links: Vec::new(), is_unknown };
-        // `cp` would take the holes of cold segments for zeros.
-        let Some(file) = file.facts().filter(|of| !is_marked(of.truncate_sequence)) else {
-            return wanted;
-        };
+        let Some(file) = file.facts() else { return wanted };
         let parts = map.objects_of(object.inode, 0..file.chunks.unwrap_or(0));
         for link in file.backlinks.iter().filter(|_| parts.contains(&object)) {
             match paths.get(*link).map(|path| self.top.join(OsString::from_vec(path))) {

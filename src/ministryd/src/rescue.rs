@@ -13,6 +13,7 @@
 //!
 //! A folder, a database or a file that cannot be read is left out, because others may have the same.
 
+mod cold;
 mod files;
 mod metadata;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod tests;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ministry_storage::chunk_store::{Currency, read_history};
@@ -117,7 +119,12 @@ pub fn rescue(args: &RescueArgs) -> Result<(), Failure> {
         }
     }
     let found = metadata::Metadata::read(&sources, &work, args.snapshot.as_deref());
-    let rescued = found.and_then(|metadata| files::write_tree(&sources, &metadata, target));
+    let rescued = found.and_then(|metadata| {
+        let shelves = ministry_bucket::shelves(metadata.map.cluster, args.tier_keys.clone());
+        let chunks = sources.iter().map(|source| source.path.join("chunks")).collect();
+        let cold = cold::ColdReader::new(Arc::clone(&metadata.tiers), shelves, chunks)?;
+        files::write_tree(&sources, &metadata, cold, target)
+    });
     if let Err(error) = fs::remove_dir_all(&work) {
         warn(&format!("cannot remove {}: {error}", work.text()));
     }

@@ -213,6 +213,7 @@ async fn start(
     let (security, state) = (Arc::new(security), Arc::new(stores.state));
     let renewal =
         certificate::at_start(folder, &security, state.clone(), &stores.log, &stores.spool).await?;
+    let cluster = security.peer().cluster;
     let parts = Parts {
         me: folder.node,
         profile: join::profile(settings, Some(stores.id)).await?,
@@ -226,7 +227,7 @@ async fn start(
         spool: Arc::new(stores.spool),
         chunks: Arc::new(stores.chunks),
         history: Arc::new(RealDisk::new(&folder.path)),
-        shelves: ministry_roles::cold::no_shelves(),
+        shelves: ministry_bucket::shelves(cluster, settings.tier_keys.clone()),
         entropy: ministry_roles::cold::system_entropy(),
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),

@@ -121,10 +121,10 @@ mod tests {
     fn every_setting_is_documented() {
         let all = parse(&uncommented()).unwrap();
         let names: Vec<String> = toml::Table::try_from(&all).unwrap().keys().cloned().collect();
-        assert_eq!(names.len(), 19, "a new setting belongs into the documented file: {names:?}");
+        assert_eq!(names.len(), 20, "a new setting belongs into the documented file: {names:?}");
         all.check().unwrap();
         let absent = toml::Table::try_from(NodeSettings::default()).unwrap().len();
-        assert_eq!(absent, 13, "settings with a default stand without '#'");
+        assert_eq!(absent, 14, "settings with a default stand without '#'");
     }
 
     #[test]

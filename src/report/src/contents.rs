@@ -20,6 +20,11 @@ impl ContentsOut {
                 .find(|of| of.volume.id == VolumeId::ROOT)
                 .and_then(|of| Some(of.used?.bytes)),
             trash_bytes: all().fold(0, |sum, of| of.trash_bytes.saturating_add(sum)),
+            cold_bytes: inventory
+                .cold
+                .census
+                .as_ref()
+                .map(|of| of.tiers.values().map(|of| of.cold_bytes).sum()),
             snapshots: all().map(|of| u64::from(of.snapshots)).sum(),
             snapshot_bytes: inventory.snapshot_bytes,
         }
@@ -36,6 +41,9 @@ impl ContentsOut {
             self.file_bytes.map(|size| format!("{} in all files", bytes(size))),
             within(self.volume_bytes, self.volumes, "volume", "volumes"),
             (self.trash_bytes > 0).then(|| format!("{} in the trash", bytes(self.trash_bytes))),
+            self.cold_bytes
+                .filter(|size| *size > 0)
+                .map(|size| format!("{} in tiers", bytes(size))),
             within(self.snapshot_bytes, self.snapshots, "snapshot", "snapshots"),
         ];
         Some(Vec::from_iter(parts.into_iter().flatten()).join("; ")).filter(|text| !text.is_empty())

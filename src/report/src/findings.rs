@@ -8,6 +8,7 @@ mod links;
 mod ports;
 mod retention;
 mod snapshots;
+mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 

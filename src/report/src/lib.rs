@@ -15,5 +15,6 @@ pub mod sample;
 pub mod schema;
 pub mod status;
 pub mod text;
+pub mod tiers;
 pub mod top;
 pub mod upgrade;

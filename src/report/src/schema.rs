@@ -18,6 +18,7 @@ mod mirror;
 mod revival;
 mod snapshots;
 mod stash;
+mod tiers;
 mod trash;
 mod upgrade;
 mod usage;
@@ -43,6 +44,7 @@ pub use snapshots::{
     SnapshotOut, SnapshotSpaceOut, SnapshotsOut, VersionOut,
 };
 pub use stash::{EditOut, ForgottenOut, PathsOut, RemarkOut, StashStatusOut, StashSyncOut};
+pub use tiers::{ColdVolumeOut, TierCheckOut, TierOut, TiersOut};
 pub use trash::{TrashEntryOut, TrashFailureOut, TrashOut, TrashPolicyOut};
 pub use upgrade::{MinistryLevelOut, MountLevelOut, NodeLevelOut, UpgradeOut, UpgradeState};
 pub use usage::{QuotaOut, QuotasOut, TotalsOut};
@@ -391,6 +393,8 @@ pub struct WhereOut {
     pub size_bytes: u64,
     /// Bytes allocated on one replica.
     pub allocated_bytes: u64,
+    /// The part of those that is in tiers instead, by their names. `None`: its minister has not answered.
+    pub cold_bytes: Option<std::collections::BTreeMap<String, u64>>,
     /// The ministry that owns it.
     pub ministry: MinistryOut,
     /// `none`, `inline` (in the ministry) or `chunked` (on storage nodes).
@@ -431,6 +435,8 @@ pub struct ContentsOut {
     pub file_bytes: Option<u64>,
     /// The size of the files in all trashes.
     pub trash_bytes: u64,
+    /// The size of the files in tiers. `None`: a minister has not counted it.
+    pub cold_bytes: Option<u64>,
     /// The number of snapshots.
     pub snapshots: u64,
     /// What only they keep. `None`: it is not measured yet.
@@ -662,6 +668,8 @@ pub struct NodeDrainedOut {
     pub elector: bool,
     /// Whether it is the president.
     pub president: bool,
+    /// Fragments of cold data that it holds. `None`: a minister has not counted them.
+    pub fragments: Option<u64>,
     /// Whether it has nothing any more, so that it can be removed.
     pub is_empty: bool,
 }
@@ -916,6 +924,7 @@ mod tests {
         let replica =
             ReplicaOut { node: String::new(), address: None, role: String::new(), in_sync: true };
         let place = WhereOut {
+            cold_bytes: None,
             path: String::new(),
             inode: 1,
             kind: String::new(),
@@ -929,7 +938,7 @@ mod tests {
             leases: Vec::new(),
         };
         let wanted = format!(
-            "allocated_bytes chunk_bytes chunks chunks.chunk chunks.pg {} chunks_total inode kind \
+            "allocated_bytes chunk_bytes chunks chunks.chunk chunks.pg {} chunks_total cold_bytes inode kind \
              layout leases {} path size_bytes",
             below("chunks.replicas", "address in_sync node role"),
             below("ministry", MINISTRY),

@@ -361,7 +361,15 @@ pub fn drained(status: &Status, node: NodeId) -> NodeDrainedOut {
     let president = status.president == Some(node);
     let is_empty = placement_groups == 0 && ministries == 0 && !elector && !president;
     let node = node.to_string();
-    NodeDrainedOut { node, placement_groups, ministries, elector, president, is_empty }
+    NodeDrainedOut {
+        node,
+        placement_groups,
+        ministries,
+        elector,
+        president,
+        fragments: Some(0),
+        is_empty,
+    }
 }
 
 /// `roles`.

@@ -329,6 +329,11 @@ impl ChunkStore {
         })
     }
 
+    /// Returns the store of the fragments on the same disk.
+    pub fn fragments(&self) -> crate::FragmentStore {
+        crate::FragmentStore::new(Arc::clone(&self.disk))
+    }
+
     /// Returns the process that opened the store.
     pub fn process(&self) -> Incarnation {
         self.processes.current

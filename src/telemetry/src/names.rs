@@ -176,6 +176,12 @@ metrics_table! {
         "Schedules whose next snapshot is more than five minutes late; 0 on other nodes.";
     "ministry_president_overdue_backups" Gauge Count Stable []
         "Volumes whose next backup was not reported in time; 0 on other nodes.";
+    "ministry_president_tier_bytes" Gauge Bytes Stable ["tier", "state"]
+        "What a tier has: 'cold' bytes of files, those of 'snapshots', 'garbage', of which some is 'held', and the 'stored' sum with parity. Some of it can be 'degraded' or 'unreadable'. 0 on other nodes.";
+    "ministry_president_tier_paused" Gauge Count Stable ["tier"]
+        "1 while a tier waits for `ministryctl tier claim`; 0 on other nodes.";
+    "ministry_president_cooling_waits_bytes" Gauge Bytes Stable ["reason"]
+        "Bytes that are old enough and still hot, because of a 'snapshot', an 'open' file, a 'paused' tier or something 'unavailable'; 0 on other nodes.";
     "ministry_president_snapshot_seconds" Histogram Seconds Stable ["result"]
         "Time of an attempt to take a snapshot, which is 'taken' or has 'failed'.";
     "ministry_president_snapshot_pause_seconds" Histogram Seconds Stable []
@@ -282,6 +288,8 @@ metrics_table! {
         "Inodes that have changed their volume, because one was created or removed.";
     "ministry_minister_shadows_pruned_total" Counter Count Stable []
         "Shadows of files that were removed, because their snapshots are deleted.";
+    "ministry_minister_replaced_fragments_total" Counter Count Stable []
+        "Fragments of cold data that this node has rebuilt or moved.";
     "ministry_minister_trash_names" Gauge Count Stable ["ministry"]
         "Names in the trash at the minister's last scan; 0 at clerks.";
     "ministry_minister_trash_bytes" Gauge Bytes Stable ["ministry"]
@@ -356,6 +364,12 @@ metrics_table! {
         "The used part of each resource that the balancer watches: `cpu`, `thread`, `log-disk` and `space`.";
     "ministry_node_disk_bytes" Gauge Bytes Stable []
         "Size of the disk with the node's data folder.";
+    "ministry_node_tier_calls_total" Counter Count Stable ["tier", "call", "result"]
+        "Calls to 'put', 'get' or 'delete' a piece of cold data, which were 'ok' or have 'failed'.";
+    "ministry_node_tier_bytes_total" Counter Bytes Stable ["tier", "call"]
+        "Bytes of pieces that those calls have moved, without parity.";
+    "ministry_node_tier_unreachable" Gauge Count Stable ["tier"]
+        "1 if this node could not list the bucket of a tier. It tries every five minutes, and more often after a failure.";
     "ministry_node_link_passes_total" Counter Count Experimental []
         "Passes that this node has begun to update its folder 'files'.";
     "ministry_node_disk_available_bytes" Gauge Bytes Stable []

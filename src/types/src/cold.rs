@@ -3,6 +3,8 @@
 //! A *segment* is an aligned part of a chunk. While its ministry has a record of it, its bytes can be in a
 //! [tier](crate::tiers) instead of the replicas.
 
+mod stripe;
+
 use std::fmt;
 use std::ops::Range;
 
@@ -10,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::BLOCK_BYTES;
 use crate::tiers::TierId;
-use crate::{ChunkNumber, InodeId, TruncateMark};
+use crate::{ChunkNumber, InodeId, NodeId, TruncateMark};
+pub use stripe::{Fragment, Stripe, StripeStep};
 
 /// The bit in the truncate sequence of a *marked* file, which can have cold segments. It stays set.
 pub const MARKED: u64 = 1 << 63;
@@ -66,6 +69,11 @@ impl Content {
         whole.map(|bits| u64::from(bits.count_ones())).sum::<u64>() + rest.count() as u64
     }
 
+    /// Returns the bytes of the blocks in the piece.
+    pub fn size(&self) -> u64 {
+        self.count() * BLOCK
+    }
+
     /// Returns the number of blocks in the piece.
     pub fn count(&self) -> u64 {
         self.rank(8 * self.blocks.len() as u64)
@@ -111,6 +119,8 @@ pub struct Segment {
     pub cuts: Vec<TruncateMark>,
     /// Empty while it is being copied.
     pub content: Content,
+    /// The fragments of its piece, if the tier has a code.
+    pub stripe: Stripe,
 }
 
 impl Segment {
@@ -201,6 +211,8 @@ pub enum SegmentStep {
         tier: TierId,
         /// The file's truncate sequence, which storage has confirmed.
         sequence: u64,
+        /// The nodes for its fragments.
+        holders: Vec<NodeId>,
     },
     /// The tier has the bytes. Refused if the file has got another mark.
     Commit(Content),
@@ -222,6 +234,8 @@ pub enum SegmentStep {
     },
     /// Removes a record that nobody can read any more. Its piece becomes garbage.
     Drop,
+    /// Replaces a fragment of a committed piece.
+    Repair(StripeStep),
 }
 
 impl SegmentChange {
@@ -281,6 +295,7 @@ mod tests {
             tier: TierId(1),
             stage: Stage::Cold { is_released: true },
             sequence: 10,
+            stripe: Stripe::default(),
             cuts: Vec::new(),
             content: Content {
                 bytes: 9 * BLOCK as u32 + 100,

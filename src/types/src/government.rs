@@ -65,6 +65,15 @@ pub struct NodeEntry {
     pub share: u8,
 }
 
+impl NodeEntry {
+    /// Returns whether it may get new fragments of cold data.
+    pub fn takes_fragments(&self) -> bool {
+        self.condition == NodeCondition::Alive
+            && !self.draining
+            && self.profile.storage_weight > 0.0
+    }
+}
+
 /// Condition of a ministry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MinistryCondition {

@@ -205,6 +205,9 @@ impl RecoverySettings {
     }
 }
 
+/// The default of [`NodeSettings::tier_keys`].
+pub const TIER_KEYS: &str = "/etc/ministry/tiers";
+
 /// The settings of a node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -241,6 +244,8 @@ pub struct NodeSettings {
     pub require_encryption: bool,
     /// Pause between two updates of the folder `files`; 0: there is no such folder.
     pub link_files_every: Seconds,
+    /// The folder with the keys of the buckets: a file for each tier, under its name.
+    pub tier_keys: PathBuf,
     /// Log filter, unless `MINISTRY_LOG` is set.
     pub log: String,
     /// Log file; default: standard error.
@@ -298,6 +303,7 @@ impl Default for NodeSettings {
             clerk_reads: true,
             require_encryption: false,
             link_files_every: Seconds(600),
+            tier_keys: TIER_KEYS.into(),
             log: "info".to_owned(),
             log_file: None,
             log_format: LogFormat::Text,

@@ -1,6 +1,8 @@
 //! The tiers that keep [cold data](crate::cold), and the volumes that use them.
 
 mod beats;
+mod census;
+mod place;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +13,14 @@ use crate::MapVersion;
 use crate::limits::BLOCK_BYTES;
 use crate::volumes::{VolumeId, Volumes};
 pub use beats::{BeatName, BeatStep, Beats, Pause, Rhythm};
+pub use census::{ColdCensus, LOST_FILES_MAX, Obstacle, TierUsage, VolumeUsage};
+pub use place::{Bucket, Code, Place};
 
 /// The size of a segment. Only tests have smaller ones.
 pub const SEGMENT_BYTES: u64 = 16 << 20;
 
 const TIERS_MAX: usize = 16;
+const REMOVED_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 64;
 
 /// The number of a tier. It is not used again.
@@ -27,6 +32,8 @@ pub struct TierId(pub u32);
 pub struct Tier {
     /// Its name for operators.
     pub name: String,
+    /// Where it keeps its pieces.
+    pub place: Place,
     /// The size of its segments: a power of two, from a block to [`SEGMENT_BYTES`].
     pub segment_bytes: u64,
     /// How long it keeps garbage.
@@ -34,12 +41,27 @@ pub struct Tier {
 }
 
 impl Tier {
+    /// Returns a tier with the usual segments and rhythm.
+    pub fn new(name: &str, place: Place) -> Tier {
+        let rhythm = match place {
+            Place::Bucket(_) => Rhythm::OF_BUCKET,
+            Place::Code(_) => Rhythm::OF_CODE,
+        };
+        Tier { name: name.to_owned(), place, segment_bytes: SEGMENT_BYTES, rhythm }
+    }
+
+    /// Returns its code, unless it is a bucket.
+    pub fn code(&self) -> Option<Code> {
+        if let Place::Code(code) = self.place { Some(code) } else { None }
+    }
+
     /// A segment with less data stays hot, so preallocated space stays reserved.
     pub fn data_bytes_min(&self) -> u64 {
         (self.segment_bytes / 16).max(BLOCK_BYTES as u64)
     }
 
-    fn check(&self) -> Result<(), String> {
+    /// Says what is wrong with it.
+    pub fn check(&self) -> Result<(), String> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         if !(1..=NAME_BYTES_MAX).contains(&self.name.len()) || !self.name.bytes().all(is_plain) {
             return Err(format!(
@@ -59,7 +81,7 @@ impl Tier {
         {
             return Err("no tier can have these beats".to_owned());
         }
-        Ok(())
+        self.place.check()
     }
 }
 
@@ -74,7 +96,16 @@ pub enum TierPolicy {
         tier: TierId,
         /// The time since the file's `ctime`.
         after: Duration,
+        /// While a disk is short of space, younger files follow.
+        is_early_when_full: bool,
     },
+}
+
+impl TierPolicy {
+    /// Returns its tier.
+    pub fn tier(self) -> Option<TierId> {
+        if let TierPolicy::Cool { tier, .. } = self { Some(tier) } else { None }
+    }
 }
 
 /// A change of [`Tiers`].
@@ -86,6 +117,36 @@ pub enum TierChange {
     SetPolicy(VolumeId, Option<TierPolicy>),
     /// A step of the beats of a tier.
     Beat(TierId, BeatStep),
+    /// Removes a tier that no policy names.
+    Remove(TierId),
+    /// Lets the garbage that is held now be deleted.
+    Prune(TierId),
+    /// Has the ministers search their files at once.
+    Search,
+    /// Has them check the pieces of a tier.
+    Check(Check),
+    /// Says whether a disk is short of space.
+    Shortage(bool),
+}
+
+/// An operator's request to check pieces.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// Their tier.
+    pub tier: TierId,
+    /// All their bytes are read. Otherwise only their sizes are compared.
+    pub reads: bool,
+}
+
+/// The work that operators have asked for. Ministers report the numbers that they have done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requests {
+    /// Counts the requests to search for files that can cool.
+    pub searches: u64,
+    /// Counts the requests for checks.
+    pub checks: u64,
+    /// The last of those.
+    pub check: Check,
 }
 
 /// The tiers and policies of a cluster.
@@ -94,6 +155,12 @@ pub struct Tiers {
     rows: BTreeMap<TierId, (Tier, Beats)>,
     last: TierId,
     policies: BTreeMap<VolumeId, TierPolicy>,
+    /// The last ones that were removed. A segment whose cooling had just begun can still be brought back from them.
+    removed: BTreeMap<TierId, Tier>,
+    /// The order that has last pruned each tier.
+    pruned: BTreeMap<TierId, MapVersion>,
+    requests: Requests,
+    is_short: bool,
 }
 
 impl Tiers {
@@ -102,12 +169,32 @@ impl Tiers {
         self.last != TierId::default()
     }
 
-    /// Returns a tier.
+    /// Returns a tier, also one that has just been removed.
     pub fn get(&self, id: TierId) -> Option<&Tier> {
-        self.rows.get(&id).map(|(tier, _)| tier)
+        self.rows.get(&id).map(|(tier, _)| tier).or(self.removed.get(&id))
     }
 
-    /// Returns the beats of a tier.
+    /// Returns the tier with a name.
+    pub fn named(&self, name: &str) -> Option<(TierId, &Tier)> {
+        self.iter().find(|(_, tier, _)| tier.name == name).map(|(id, tier, _)| (id, tier))
+    }
+
+    /// Returns what operators have asked for.
+    pub fn requests(&self) -> Requests {
+        self.requests
+    }
+
+    /// Returns whether a disk is short of space. It is kept only for policies that ask.
+    pub fn is_short(&self) -> bool {
+        self.is_short
+    }
+
+    /// Returns whether an operator has let go of the garbage from this version of the map.
+    pub fn has_pruned(&self, id: TierId, version: MapVersion) -> bool {
+        self.pruned.get(&id).is_some_and(|pruned| *pruned > version)
+    }
+
+    /// Returns the beats of a tier, unless it is removed.
     pub fn beats(&self, id: TierId) -> Option<&Beats> {
         self.rows.get(&id).map(|(_, beats)| beats)
     }
@@ -129,13 +216,23 @@ impl Tiers {
         volumes.chain(volume).find_map(|row| self.policies.get(&row.id).copied())
     }
 
-    /// Returns the shortest time after which any files cool.
-    pub fn shortest_wait(&self) -> Option<Duration> {
-        let wait = |policy: &TierPolicy| match policy {
-            TierPolicy::Hot => None,
-            TierPolicy::Cool { after, .. } => Some(*after),
-        };
-        self.policies.values().filter_map(wait).min()
+    /// Returns whether the bytes of a volume must leave a tier.
+    pub fn is_misplaced(&self, volumes: &Volumes, volume: VolumeId, id: TierId) -> bool {
+        let is_other = |policy: TierPolicy| policy.tier() != Some(id);
+        self.removed.contains_key(&id) || self.policy(volumes, volume).is_some_and(is_other)
+    }
+
+    /// Returns the time after which files cool. In a shortage, an early policy halves it so many times, down to one beat.
+    pub fn wait(&self, policy: TierPolicy, halvings: u32) -> Option<Duration> {
+        let TierPolicy::Cool { tier, after, is_early_when_full } = policy else { return None };
+        let least = self.get(tier)?.rhythm.interval.min(after);
+        let halvings = if is_early_when_full && self.is_short { halvings } else { 0 };
+        Some(1_u32.checked_shl(halvings).map_or(least, |parts| least.max(after / parts)))
+    }
+
+    /// Returns the shortest [wait](Tiers::wait) of all policies.
+    pub fn shortest_wait(&self, halvings: u32) -> Option<Duration> {
+        self.policies.values().filter_map(|policy| self.wait(*policy, halvings)).min()
     }
 
     /// Makes a change whose order has the version `now`, or says why it is refused.
@@ -148,35 +245,64 @@ impl Tiers {
         match change {
             TierChange::Create(tier) => {
                 tier.check()?;
-                if self.rows.values().any(|(other, _)| other.name == tier.name) {
+                if self.named(&tier.name).is_some() {
                     return Err(format!("there is a tier named {} already", tier.name));
                 }
                 if self.rows.len() >= TIERS_MAX {
                     return Err(format!("a cluster has at most {TIERS_MAX} tiers"));
                 }
                 self.last.0 += 1;
-                self.rows.insert(self.last, (tier.clone(), Beats::default()));
+                self.rows.insert(self.last, (tier.clone(), Beats::of_new_tier()));
             }
             TierChange::Beat(id, step) => {
                 let (tier, beats) = self.rows.get_mut(id).ok_or("there is no such tier")?;
                 beats.apply(step, tier.rhythm, now)?;
             }
+            TierChange::Remove(id)
+            | TierChange::Prune(id)
+            | TierChange::Check(Check { tier: id, .. })
+            | TierChange::SetPolicy(_, Some(TierPolicy::Cool { tier: id, .. }))
+                if !self.rows.contains_key(id) =>
+            {
+                return Err("there is no such tier".to_owned());
+            }
+            TierChange::Remove(id) => self.remove(*id, volumes)?,
+            TierChange::Prune(id) => _ = self.pruned.insert(*id, now),
+            TierChange::Search => self.requests.searches += 1,
+            TierChange::Check(check) => {
+                (self.requests.checks, self.requests.check) = (self.requests.checks + 1, *check);
+            }
+            TierChange::Shortage(is_short) => self.is_short = *is_short,
             TierChange::SetPolicy(volume, _) if !volumes.is_ready(*volume) => {
                 return Err(format!("there is no volume {volume}"));
             }
             TierChange::SetPolicy(..) if !self.were_used() => {
                 return Err("there is no tier".to_owned());
             }
-            TierChange::SetPolicy(_, Some(TierPolicy::Cool { tier, .. }))
-                if !self.rows.contains_key(tier) =>
-            {
-                return Err("there is no such tier".to_owned());
-            }
             TierChange::SetPolicy(volume, Some(policy)) => {
                 _ = self.policies.insert(*volume, *policy)
             }
             TierChange::SetPolicy(volume, None) => _ = self.policies.remove(volume),
         }
+        Ok(())
+    }
+
+    /// Fails if a policy names a tier.
+    pub fn check_unused(&self, id: TierId, volumes: &Volumes) -> Result<(), String> {
+        let Some((volume, _)) = self.policies.iter().find(|(_, of)| of.tier() == Some(id)) else {
+            return Ok(());
+        };
+        let path = volumes.get(*volume).map_or("a volume", |of| &of.path);
+        Err(format!("{path} uses the tier: 'ministryctl tier set PATH hot' brings its files back"))
+    }
+
+    fn remove(&mut self, id: TierId, volumes: &Volumes) -> Result<(), String> {
+        self.check_unused(id, volumes)?;
+        if self.removed.len() >= REMOVED_MAX {
+            self.removed.pop_first();
+        }
+        self.removed.extend(self.rows.remove(&id).map(|(tier, _)| (id, tier)));
+        self.pruned.remove(&id);
         Ok(())
     }
 
@@ -198,14 +324,54 @@ mod tests {
     use crate::volumes::Volume;
 
     fn create(name: &str, segment_bytes: u64) -> TierChange {
-        TierChange::Create(Tier { name: name.to_owned(), segment_bytes, rhythm: Rhythm::OF_BUCKET })
+        let place = Place::Code(Code { data: 4, parity: 2 });
+        TierChange::Create(Tier { segment_bytes, ..Tier::new(name, place) })
+    }
+
+    fn cool(tier: u32, after: Duration) -> TierPolicy {
+        TierPolicy::Cool { tier: TierId(tier), after, is_early_when_full: true }
+    }
+
+    #[test]
+    fn a_removed_tier_can_be_read_and_gets_nothing_new() {
+        let (mut tiers, volumes, id) = (Tiers::default(), Volumes::default(), TierId(1));
+        let set = |policy| TierChange::SetPolicy(VolumeId::ROOT, policy);
+        for (change, is_made) in [
+            (create("cloud", SEGMENT_BYTES), true),
+            (set(Some(cool(1, Duration::ZERO))), true),
+            (TierChange::Remove(id), false),
+            (set(None), true),
+            (TierChange::Remove(id), true),
+            (set(Some(cool(1, Duration::ZERO))), false),
+        ] {
+            assert_eq!(
+                tiers.apply(&change, &volumes, MapVersion(1)).is_ok(),
+                is_made,
+                "{change:?}"
+            );
+        }
+        assert!(tiers.get(id).is_some() && tiers.named("cloud").is_none());
+        assert!(tiers.is_misplaced(&volumes, VolumeId::ROOT, id));
+    }
+
+    #[test]
+    fn only_a_shortage_shortens_the_wait_and_never_below_a_beat() {
+        let (mut tiers, volumes) = (Tiers::default(), Volumes::default());
+        tiers.apply(&create("cloud", SEGMENT_BYTES), &volumes, MapVersion(1)).unwrap();
+        let hours = |tiers: &Tiers| {
+            let wait = |halvings| tiers.wait(cool(1, Duration::from_hours(16)), halvings).unwrap();
+            [0, 2, 9, 99].map(|halvings| wait(halvings).as_secs() / 3600)
+        };
+        assert_eq!(hours(&tiers), [16; 4]);
+        tiers.apply(&TierChange::Shortage(true), &volumes, MapVersion(1)).unwrap();
+        assert_eq!(hours(&tiers), [16, 4, 1, 1]);
     }
 
     #[test]
     fn a_refused_change_changes_nothing() {
         let (mut tiers, volumes) = (Tiers::default(), Volumes::default());
         tiers.apply(&create("cloud", SEGMENT_BYTES), &volumes, MapVersion(1)).unwrap();
-        let cool = |tier| Some(TierPolicy::Cool { tier: TierId(tier), after: Duration::ZERO });
+        let cool = |tier| Some(cool(tier, Duration::ZERO));
         let before = tiers.clone();
         for change in [
             create("cloud", SEGMENT_BYTES),
@@ -228,7 +394,7 @@ mod tests {
         let [outer, inner, unknown] = [7, 8, 9].map(|root| VolumeId(InodeId(root)));
         volumes.insert(Volume::new(outer, Some(VolumeId::ROOT), "/a"));
         volumes.insert(Volume::new(inner, Some(outer), "/a/b"));
-        let cool = TierPolicy::Cool { tier: TierId(1), after: Duration::ZERO };
+        let cool = cool(1, Duration::ZERO);
         for change in [
             create("cloud", SEGMENT_BYTES),
             TierChange::SetPolicy(VolumeId::ROOT, Some(cool)),

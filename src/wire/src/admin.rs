@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::balance::{BalanceOrder, BalanceStatus, HistoryCursor, HistoryPage};
@@ -19,6 +20,7 @@ use ministry_types::pools::{PoolId, Replication};
 use ministry_types::retention::{Retention, RetentionChange};
 use ministry_types::routing::EndedMigration;
 use ministry_types::stores::ScrubFindings;
+use ministry_types::tiers::{TierChange, Tiers};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, ClientId, HostNames, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId,
@@ -36,6 +38,7 @@ use crate::node::NodeReport;
 use crate::register::{Connection, Registered, Sighting};
 use crate::revival::RevivalPlan;
 use crate::snapshots::{SnapshotRequest, SnapshotStatus};
+use crate::tiers::ColdStatus;
 use crate::volumes::{VolumeRequest, VolumeStatus};
 
 /// The error of an administrator's request.
@@ -432,4 +435,13 @@ pub trait Admin {
     async fn admit(subject: Subject) -> Result<(), AdminError>;
     /// To each node: returns the last callers that it has refused for that reason. Since wire version 33.
     async fn strangers() -> Vec<(Subject, Sighting)>;
+
+    /// To the president: makes a change of the tiers, if there is one, and returns them. Since feature level 4.
+    async fn tiers(change: Option<TierChange>) -> Result<Arc<Tiers>, AdminError>;
+
+    /// Asks the ministers and the nodes about cold data. Since wire version 33.
+    async fn cold_status() -> ColdStatus;
+
+    /// To its minister: returns the bytes of a file in each tier, by the tier's name. Since wire version 33.
+    async fn tiers_of(inode: InodeId) -> Option<BTreeMap<String, u64>>;
 }

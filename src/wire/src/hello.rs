@@ -65,17 +65,20 @@ pub enum Service {
     Admin,
     /// File data, in its own frames.
     Data,
+    /// The fragments of cold data, between nodes. Since wire version 33.
+    Fragments,
 }
 
 impl Service {
     /// All services.
-    pub const ALL: [Service; 6] = [
+    pub const ALL: [Service; 7] = [
         Service::Join,
         Service::Raft,
         Service::Node,
         Service::Client,
         Service::Admin,
         Service::Data,
+        Service::Fragments,
     ];
 
     /// Returns whether a peer of this role may use the service. Nodes may use all services, because
@@ -83,7 +86,7 @@ impl Service {
     pub fn admits(self, role: Role) -> bool {
         match self {
             Service::Join => true,
-            Service::Raft | Service::Node => role == Role::Node,
+            Service::Raft | Service::Node | Service::Fragments => role == Role::Node,
             Service::Client | Service::Data => true,
             Service::Admin => matches!(role, Role::Node | Role::Operator),
         }
@@ -103,6 +106,7 @@ impl Service {
             Service::Client => "client",
             Service::Admin => "admin",
             Service::Data => "data",
+            Service::Fragments => "fragments",
         }
     }
 }
@@ -598,7 +602,7 @@ mod tests {
 
     #[test]
     fn only_nodes_come_in_where_the_government_speaks() {
-        for service in [Service::Raft, Service::Node] {
+        for service in [Service::Raft, Service::Node, Service::Fragments] {
             assert!(service.admits(Role::Node));
             assert!(!service.admits(Role::Client) && !service.admits(Role::Operator), "{service}");
         }

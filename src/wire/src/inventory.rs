@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hello::Subject;
 use crate::register::{Registered, Sighting};
+use crate::tiers::ColdStatus;
 
 /// The volumes, and what the register says about nodes and mounts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +31,8 @@ pub struct Inventory {
     pub losses: Vec<Registered>,
     /// Some of the machines that still trust an authority whose key was stolen.
     pub exposed: Vec<Registered>,
+    /// The tiers.
+    pub cold: ColdStatus,
 }
 
 /// A volume with its sizes.

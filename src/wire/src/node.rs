@@ -17,6 +17,7 @@ use ministry_types::load::NodeLoad;
 use ministry_types::migration::{EntriesPart, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::shadows::Shadow;
+use ministry_types::tiers::{ColdCensus, Tier, TierId};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, Attributes, ClientId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition,
@@ -472,4 +473,13 @@ pub trait Node {
         ministry: MinistryId,
         request: LedgerRequest,
     ) -> Result<LedgerReply, Refusal>;
+
+    /// To a minister: returns its last count of cold data. Since wire version 33.
+    async fn cold_census(ministry: MinistryId) -> Option<ColdCensus>;
+
+    /// Stores, reads, lists and deletes an object in the bucket of a new tier. Since wire version 33.
+    async fn test_bucket(tier: Tier) -> Result<(), String>;
+
+    /// Returns why this node cannot use buckets. Since wire version 33.
+    async fn bucket_failures() -> BTreeMap<TierId, String>;
 }

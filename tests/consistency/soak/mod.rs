@@ -4,6 +4,7 @@
 //! A new feature adds its action to [`LANES`]. The seed fixes the choices of each lane, but not how
 //! the lanes interleave.
 
+mod cold;
 mod faults;
 mod footprint;
 mod offline;
@@ -79,6 +80,7 @@ const LANES: &[Lane] = &[
             ("check", 1, operator::check),
             ("rotation", 1, operator::rotate),
             ("overview", 1, operator::look),
+            ("tier policy", 1, cold::change_policy),
         ],
     },
     Lane {
@@ -163,12 +165,14 @@ fn a_long_mix_of_everything_has_no_wrong_answer_and_no_leak() {
     let mut random = SmallRng::seed_from_u64(seed.number);
     let whole = Duration::from_secs(60 * size("MINISTRY_SOAK_MINUTES", 20, 20));
     let (scene, warm_up) = (Scene::start(), whole / 4);
+    cold::begin(&scene);
     let [warm, last] = [warm_up, whole - warm_up].map(|length| {
         scene.prepare();
         Period::run(&scene, length, &mut random);
         operator::scrub(&scene, &mut random);
         operator::check(&scene, &mut random);
         scene.clear();
+        cold::await_empty(&scene);
         // The figures of a worker depend on its age. A new one shows what upgrades pass on.
         assert!(services::upgrade_mount(&scene, &mut random));
         Footprint::at_rest(&scene)

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ministry_tests::bucket::Bucket;
 use ministry_tests::{Cluster, Plan, Program, threads, wait};
 use parking_lot::{Mutex, RwLock};
 use rand::Rng;
@@ -14,7 +15,7 @@ use super::trees::Trees;
 use super::{operator, services, snapshots};
 
 /// With three, each node holds everything, so its footprint does not depend on placement.
-pub const NODES: usize = 3;
+pub const NODES: usize = 4;
 pub const MOUNTS: usize = 3;
 /// The node that is never restarted, so that its leaks add up.
 pub const SURVIVOR: usize = 2;
@@ -39,14 +40,16 @@ pub struct Scene {
     pub plain: Trees,
     pub team: Trees,
     ctl: Program,
+    pub bucket: Bucket,
     began: Instant,
 }
 
 impl Scene {
     pub fn start() -> Scene {
         let threads = Some(threads::MANY);
+        let bucket = Bucket::start();
         let mut cluster =
-            Cluster::with(Plan { nodes: NODES, mounts: 0, threads, ..Plan::default() });
+            bucket.cluster(Plan { nodes: NODES, mounts: 0, threads, ..Plan::default() });
         cluster.kill_all(false);
         for node in 0..NODES {
             // So little that the balancer sees overload.
@@ -70,6 +73,7 @@ impl Scene {
             local: cluster.scratch(),
             ctl: ctl.within(2 * PATIENCE).dir(&cluster.scratch()),
             cluster: Mutex::new(cluster),
+            bucket,
             commands: RwLock::new(()),
             began: Instant::now(),
         };

@@ -125,6 +125,7 @@ actions! {
     CarelessTier: 3, cold::careless_tier;
     CloneBeats: 2, cold::clone_beats;
     Heat: 3, cold::heat;
+    LoseFragments: 6, cold::lose_fragments;
 }
 
 impl Action {

@@ -96,8 +96,12 @@ fn write(run: &mut Run, inode: InodeId, offset: u64) -> Option<()> {
 pub fn play(run: &mut Run) -> Option<()> {
     run.come_up().then_some(())?;
     let rhythm = Rhythm { interval: Duration::from_millis(500), beats: 4 };
-    let tier = Tier { name: "cloud".to_owned(), segment_bytes: SEGMENT_BYTES, rhythm };
-    let policy = TierPolicy::Cool { tier: TierId(1), after: Duration::from_millis(QUIET) };
+    let tier = Tier { rhythm, ..Tier::new("cloud", tier::bucket()) };
+    let policy = TierPolicy::Cool {
+        tier: TierId(1),
+        after: Duration::from_millis(QUIET),
+        is_early_when_full: false,
+    };
     for change in [TierChange::Create(tier), TierChange::SetPolicy(VolumeId::ROOT, Some(policy))] {
         run.world.order(&Order::Tier(change));
         run.steps(200).then_some(())?;

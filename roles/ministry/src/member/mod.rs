@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_cold::Shelves;
+use ministry_cold::Pieces;
 use ministry_namespace::{Command, CommandReply};
 use ministry_raft::{Group, ProposeError, Proposed};
 use ministry_roles_common::clock::Clock;
@@ -62,8 +62,12 @@ pub struct ReplicaContext {
     pub data: Arc<DataStreams>,
     /// Connections for other calls to nodes.
     pub peers: Peers,
-    /// The tiers, for the deletion of garbage.
-    pub shelves: Shelves,
+    /// The tiers, for checks, repairs and the deletion of garbage.
+    pub pieces: Pieces,
+    /// Held during the repair of a piece. All ministers of a node share it, because a repair needs much memory.
+    pub repair_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Time after which a node that is down loses its fragments.
+    pub move_data_after: Duration,
     /// Free space on this node's disk.
     pub disk: Arc<DiskSpace>,
     /// Threads for reading the whole state.

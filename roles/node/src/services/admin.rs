@@ -3,6 +3,7 @@
 mod authority;
 mod invitations;
 mod migrations;
+mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use ministry_types::pools::{PoolId, Replication};
 use ministry_types::retention::{Retention, RetentionChange};
 use ministry_types::routing::EndedMigration;
 use ministry_types::stores::ScrubFindings;
+use ministry_types::tiers::{TierChange, Tiers};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, ClientId, InodeId, LogIndex, MapVersion, MinistryId, NodeId, ObjectId,
@@ -38,6 +40,7 @@ use ministry_wire::levels::LevelReport;
 use ministry_wire::register::{Connection, Registered, Sighting, check_name};
 use ministry_wire::revival::RevivalPlan;
 use ministry_wire::snapshots::{SnapshotRequest, SnapshotStatus};
+use ministry_wire::tiers::ColdStatus;
 use ministry_wire::volumes::{VolumeRequest, VolumeStatus};
 use tarpc::context::Context;
 
@@ -189,6 +192,9 @@ impl Admin for AdminService {
         damage: String,
     ) -> Result<Invitation, AdminError> {
         self.decide(|view| retirement::check(view, node)).await?;
+        let cold = Box::pin(crate::cold_status::take(&self.status)).await;
+        let needed = cold.why_needed(&self.log.map().borrow(), node);
+        needed.map_or(Ok(()), |why| Err(refused(why)))?;
         let reason = format!("node {} needs a new identity", node.short());
         let invitation =
             self.invitation(&Invited::new(Role::Node), REJOIN_TOKEN_LIFE, &reason).await?;
@@ -198,7 +204,10 @@ impl Admin for AdminService {
 
     async fn remove_node(self, _: Context, node: NodeId) -> Result<(), AdminError> {
         self.check_president().await?;
-        let removed = self.order(Order::RemoveNode { node }, &self.asked()).await;
+        let removed = match self.check_holds_nothing(node).await {
+            Ok(()) => self.order(Order::RemoveNode { node }, &self.asked()).await,
+            Err(why) => Err(refused(why)),
+        };
         match removed {
             Err(AdminError::Refused(why)) => {
                 let name = node.short();
@@ -528,6 +537,21 @@ impl Admin for AdminService {
 
     async fn hosts(self, _: Context) -> BTreeMap<NodeId, String> {
         self.log.government().hosts()
+    }
+
+    async fn tiers(self, _: Context, change: Option<TierChange>) -> Result<Arc<Tiers>, AdminError> {
+        Box::pin(self.change_tiers(change)).await
+    }
+
+    async fn cold_status(self, _: Context) -> ColdStatus {
+        Box::pin(crate::cold_status::take(&self.status)).await
+    }
+
+    async fn tiers_of(self, _: Context, inode: InodeId) -> Option<BTreeMap<String, u64>> {
+        let government = self.log.government();
+        let minister = self.replicas.get(government.ownership().owner(inode)?)?.minister()?;
+        let found = Box::pin(minister.cold.tiers_of(inode)).await.ok()?.into_iter();
+        found.map(|(id, bytes)| Some((government.tiers().get(id)?.name.clone(), bytes))).collect()
     }
 
     async fn inventory(self, _: Context) -> Inventory {

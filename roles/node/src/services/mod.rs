@@ -21,6 +21,7 @@ use ministry_transport::server::{Handler, Incoming};
 use ministry_transport::{PeerIdentity, Role, Service, TimeSlices, serve, serve_in_slices};
 use ministry_types::capabilities::IssuedGrant;
 use ministry_wire::admin::Admin as _;
+use ministry_wire::fragments::Fragments as _;
 use ministry_wire::join::Join as _;
 use ministry_wire::node::Node as _;
 use ministry_wire::raft::RaftRpc as _;
@@ -109,8 +110,14 @@ impl ServiceRouter {
                     storekeeper: Arc::clone(&self.storekeeper),
                     rotator: Arc::clone(&self.status.rotator),
                     snapshot_space: Arc::clone(&self.status.snapshot_space),
+                    buckets: Arc::clone(&self.status.tiering.buckets),
                     from: incoming.known_peer().node()?,
                 };
+                serve(incoming.stream, service.serve(), Serve::serve).boxed()
+            }
+            Service::Fragments => {
+                incoming.known_peer().node()?;
+                let service = self.status.tiering.fragments.clone();
                 serve(incoming.stream, service.serve(), Serve::serve).boxed()
             }
             Service::Client => {

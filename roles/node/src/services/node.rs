@@ -1,6 +1,6 @@
 //! RPC service for other nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ministry_types::check::{Probe, Probed};
@@ -11,6 +11,7 @@ use ministry_types::government::NodeProfile;
 use ministry_types::migration::{EntriesPart, Survey};
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::shadows::Shadow;
+use ministry_types::tiers::{ColdCensus, Tier, TierId};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{
     Address, Attributes, ClientId, Incarnation, InodeId, MinistryId, NodeId, Timestamp,
@@ -45,10 +46,12 @@ use crate::revival::Reviver;
 use crate::rotation::Rotator;
 use crate::snapshot_space::SnapshotSpace;
 use crate::storekeeper::Storekeeper;
+use crate::tiering::Buckets;
 use crate::twins;
 
 #[derive(Clone)]
 pub(super) struct NodeService {
+    pub buckets: Arc<Buckets>,
     pub log: ClusterLog,
     pub replicas: Arc<Replicas>,
     pub reporter: Arc<Reporter>,
@@ -327,6 +330,18 @@ impl Node for NodeService {
     ) -> Result<LedgerReply, Refusal> {
         let replica = self.replicas.get(ministry).ok_or(Refusal::Unknown)?;
         Box::pin(async { replica.await_minister().await?.cold.ledger(request).await }).await
+    }
+
+    async fn cold_census(self, _: Context, ministry: MinistryId) -> Option<ColdCensus> {
+        self.replicas.get(ministry)?.minister()?.cold.census()
+    }
+
+    async fn test_bucket(self, _: Context, tier: Tier) -> Result<(), String> {
+        Box::pin(self.buckets.test(&tier)).await
+    }
+
+    async fn bucket_failures(self, _: Context) -> BTreeMap<TierId, String> {
+        Box::pin(self.buckets.failures()).await
     }
 
     async fn is_announced(

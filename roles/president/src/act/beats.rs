@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use ministry_cold::{Item, ShelfError};
 use ministry_roles_government::{Order, OrderReply};
-use ministry_types::tiers::{BeatName, BeatStep, Tier, TierChange, TierId};
+use ministry_types::Timestamp;
+use ministry_types::tiers::{BeatName, BeatStep, Beats, Tier, TierChange, TierId, Tiers};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::context::PresidentContext;
@@ -26,8 +27,9 @@ pub(crate) async fn run(node: Arc<PresidentContext>) {
         for (id, tier, beats) in tiers.iter() {
             // Only a full interval makes garbage older, also if presidents change often.
             let interval = tier.rhythm.interval / if beats.await_first() { FIRST_TRIES } else { 1 };
+            let is_first = !last.contains_key(&id) && beats.await_first();
             let since = last.entry(id).or_insert_with(Instant::now);
-            if since.elapsed() >= interval {
+            if is_first || since.elapsed() >= interval {
                 let beaten = timeout(BEAT_TIMEOUT, beat(&node, id, tier)).await;
                 if let Err(why) = beaten.unwrap_or_else(|_| Err("it does not answer".to_owned())) {
                     tracing::warn!(
@@ -40,12 +42,19 @@ pub(crate) async fn run(node: Arc<PresidentContext>) {
             }
             next = next.into_iter().chain([*since + interval]).min();
         }
+        // So that a claim is followed by a beat at once.
+        let is_claimed = |id: &TierId, now: &Tiers| {
+            [&*tiers, now].map(|of| of.beats(*id).map(Beats::await_first))
+                == [Some(false), Some(true)]
+        };
         let changed = async { maps.wait_for(|map| map.tiers != tiers).await.is_ok() };
         tokio::select! {
             biased;
             is_open = changed => if !is_open { return },
             () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
         }
+        let now = Arc::clone(&maps.borrow().tiers);
+        last.retain(|id, _| now.beats(*id).is_some() && !is_claimed(id, &now));
     }
 }
 
@@ -57,9 +66,14 @@ async fn beat(node: &PresidentContext, id: TierId, tier: &Tier) -> Result<(), St
             _ => Err("the cluster log has not taken it".to_owned()),
         }
     };
-    let (shelf, mut name, text) =
-        ((node.shelves)(tier)?, BeatName([0; 16]), |of: ShelfError| of.to_string());
+    let mut name = BeatName([0; 16]);
     (node.entropy)(&mut name.0);
+    if tier.code().is_some() {
+        // A clone has fragments of its own, so a gap means nothing.
+        log(BeatStep::Announce(name)).await?;
+        return log(BeatStep::Count { name, time: Timestamp(0), others: Vec::new() }).await;
+    }
+    let (shelf, text) = ((node.shelves)(tier)?, |of: ShelfError| of.to_string());
     // A tier that is down then leaves no names in the log.
     shelf.beats().await.map_err(text)?;
     log(BeatStep::Announce(name)).await?;

@@ -1,6 +1,7 @@
 //! What the president's tasks get from their node.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use ministry_cold::{Entropy, Shelves};
 use ministry_roles_government::cluster_log::ClusterLog;
@@ -42,6 +43,8 @@ pub struct PresidentContext {
     pub shelves: Shelves,
     /// Gives the names of their beats.
     pub entropy: Entropy,
+    /// The space that they save. `df` adds it to the total, so that cooling leaves the used space as it is.
+    pub saved_bytes: Arc<AtomicU64>,
     /// Set if this node was started to found a cluster.
     pub founding: Option<Founding>,
     /// How long to wait for nodes that are away.

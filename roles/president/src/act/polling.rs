@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ministry_transport::CallError;
@@ -84,7 +85,10 @@ impl Polling {
         let now = Instant::now();
         let government = self.node.log.government();
         let last_reports = self.node.failure_detector.snapshot(now);
-        let usage = usage(&last_reports, government.pgs(), government.pools());
+        let mut usage = usage(&last_reports, government.pgs(), government.pools());
+        if let Some(usage) = &mut usage {
+            usage.total_bytes += self.node.saved_bytes.load(Ordering::Relaxed);
+        }
         let ping = Ping { usage, wants_load: self.node.balancer.wants_loads(now) };
         let nodes = || government.nodes().map(|(node, _, _)| node);
         let round = self.node.failure_detector.begin_round(now, nodes());

@@ -261,8 +261,7 @@ impl Cluster {
                 cold: crate::ColdEnvironment {
                     ledger: Arc::new(|_| std::future::ready(None).boxed()),
                     tiers: Arc::new(Arc::default),
-                    shelves: ministry_cold::no_shelves(),
-                    entropy: ministry_cold::system_entropy(),
+                    pieces: ministry_cold::Pieces::of_buckets(ministry_cold::no_shelves()),
                 },
             },
             network: Arc::new(Network::default()),

@@ -7,7 +7,7 @@ use ministry_types::cold::{
     Stage,
 };
 use ministry_types::limits::CHUNK_BYTES;
-use ministry_types::tiers::{Rhythm, Tier, TierChange, TierId, Tiers};
+use ministry_types::tiers::{Bucket, Place, Tier, TierChange, TierId, Tiers};
 use ministry_types::{MapVersion, NodeId, Timestamp};
 use ministry_wire::data::cold::{ColdAction, ColdOrder};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ struct ColdFile {
 }
 
 fn log(chunk: &mut ColdChunk, SegmentChange { start, id, step }: SegmentChange) {
-    if let SegmentStep::Begin { end, tier, sequence } = step {
+    if let SegmentStep::Begin { end, tier, sequence, .. } = step {
         let (bytes, stage, content) = (start..end, Stage::Copying, Content::default());
         return chunk.segments.push(Segment {
             bytes,
@@ -34,6 +34,7 @@ fn log(chunk: &mut ColdChunk, SegmentChange { start, id, step }: SegmentChange) 
             stage,
             sequence,
             cuts: Vec::new(),
+            stripe: Default::default(),
             content,
         });
     }
@@ -53,8 +54,8 @@ fn log(chunk: &mut ColdChunk, SegmentChange { start, id, step }: SegmentChange) 
 impl ColdFile {
     async fn new() -> ColdFile {
         let (mut cluster, mut tiers) = (Cluster::new(3), Tiers::default());
-        let tier =
-            Tier { name: "cold".to_owned(), segment_bytes: 64 << 10, rhythm: Rhythm::OF_BUCKET };
+        let place = Place::Bucket(Bucket::parse("s3://cold", None, None).unwrap());
+        let tier = Tier { segment_bytes: 64 << 10, ..Tier::new("cold", place) };
         tiers.apply(&TierChange::Create(tier), &Default::default(), MapVersion(1)).unwrap();
         let logged =
             Arc::new(Mutex::new(ColdChunk { sequence: MARKED, segments: Vec::new(), next: None }));
@@ -62,7 +63,7 @@ impl ColdFile {
             (Arc::new(tiers), Arc::clone(&logged), &mut cluster.environment.cold);
         let shelf: Arc<dyn Shelf> = Arc::new(MemoryShelf::new(Timestamp::default));
         cold.tiers = Arc::new(move || Arc::clone(&tiers));
-        cold.shelves = Arc::new(move |_| Ok(Arc::clone(&shelf)));
+        cold.pieces.shelves = Arc::new(move |_| Ok(Arc::clone(&shelf)));
         cold.ledger = Arc::new(move |LedgerRequest { change, .. }| {
             let mut chunk = shared.lock();
             let is_changed = change.map(|change| log(&mut chunk, change)).is_some();

@@ -16,7 +16,8 @@ use ministry_wire::snapshots::SnapshotRequest;
 use toml::Spanned;
 
 use super::file::{self, BalanceMode, Count, FsPath, Ids, Keep, Period, Settings, Size, User};
-use crate::{Access, Failure, operator, retention, snapshots, volumes};
+use super::tiers::NamedPolicy;
+use crate::{Access, Failure, operator, retention, snapshots, tiers, volumes};
 
 fn entry<T>(value: T) -> Spanned<T> {
     Spanned::new(0..0, value)
@@ -56,7 +57,7 @@ pub async fn read(access: &mut Access) -> Result<Settings, Failure> {
     let (volumes, status) = (volumes::volumes(access).await?, access.status().await?);
     let (snapshots, bounds) =
         (snapshots(access).await?, retention::read(access).await?.trash_bounds);
-    let grants = volumes::grants(access).await?;
+    let (grants, tiers) = (volumes::grants(access).await?, tiers::read(access).await?);
     let tops = status.map.ministries.values().map(|ministry| ministry.root);
     access.renew();
     let paths = paths(access, volumes.iter().map(|of| of.id.root()).chain(tops).collect()).await?;
@@ -79,7 +80,11 @@ pub async fn read(access: &mut Access) -> Result<Settings, Failure> {
     let mut volumes = Vec::from_iter(volumes.iter().filter_map(|of| {
         let (quota, schedule) =
             (of.settings.quota().unwrap_or_default(), snapshots.schedules.get(&of.id));
+        let policy = NamedPolicy::of(&tiers, of.id);
         Some(entry(file::Volume {
+            tier_after: policy.as_ref().and_then(|of| of.after.map(Period)),
+            tier_early_when_full: policy.as_ref().is_some_and(|of| of.is_early_when_full),
+            tier: policy.map(|of| of.tier),
             path: paths.get(&of.id.root())?.clone(),
             quota_bytes: quota.bytes.map(Size),
             quota_files: quota.files.map(Count),
@@ -112,6 +117,7 @@ pub async fn read(access: &mut Access) -> Result<Settings, Failure> {
         format: entry(file::FORMAT),
         balance: Some(entry(file::Balance { mode: Some(BalanceMode(balance.mode)), limits })),
         pools: pools.collect(),
+        tiers: tiers.iter().map(|(_, tier, _)| entry(super::tiers::entry(tier))).collect(),
         volumes,
         grants: grants.collect(),
     })

@@ -12,6 +12,7 @@ use ministry_types::grants::{Grant, IdMap, IdRange, Squash};
 use ministry_types::limits::{NAME_BYTES_MAX, VOLUMES_MAX};
 use ministry_types::pools::Replication;
 use ministry_types::snapshots::Schedule;
+use ministry_types::tiers::{self, Bucket, Place};
 use ministry_types::trash::TrashPolicy;
 use ministry_types::units;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -147,6 +148,8 @@ pub struct Settings {
     pub balance: Option<Spanned<Balance>>,
     #[serde(default, rename = "pool", skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<Spanned<Pool>>,
+    #[serde(default, rename = "tier", skip_serializing_if = "Vec::is_empty")]
+    pub tiers: Vec<Spanned<Tier>>,
     #[serde(default, rename = "volume", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Spanned<Volume>>,
     #[serde(default, rename = "grant", skip_serializing_if = "Vec::is_empty")]
@@ -177,6 +180,10 @@ pub struct Volume {
     pub quota_files: Option<Count>,
     pub trash_keep: Option<Keep>,
     pub trash_max_bytes: Option<Size>,
+    pub tier: Option<String>,
+    pub tier_after: Option<Period>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tier_early_when_full: bool,
     pub schedule: Option<Spanned<VolumeSchedule>>,
 }
 
@@ -209,6 +216,29 @@ pub struct ClientGrant {
 impl Balance {
     pub fn assignments(&self) -> Vec<Assignment> {
         self.limits.iter().map(|limit| limit.0).collect()
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Tier {
+    pub name: String,
+    pub bucket: Option<String>,
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+    pub code: Option<String>,
+}
+
+impl Tier {
+    pub fn read(&self) -> Result<tiers::Tier, String> {
+        let (endpoint, region) = (self.endpoint.as_deref(), self.region.as_deref());
+        let place = match (&self.bucket, &self.code) {
+            (Some(url), None) => Place::Bucket(Bucket::parse(url, endpoint, region)?),
+            (None, Some(code)) if endpoint.or(region).is_none() => Place::Code(code.parse()?),
+            _ => return Err("a tier has either a bucket or a code".to_owned()),
+        };
+        let tier = tiers::Tier::new(&self.name, place);
+        tier.check().map(|()| tier)
     }
 }
 

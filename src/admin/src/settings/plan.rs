@@ -13,6 +13,7 @@ use ministry_types::quota::Quota;
 use ministry_types::retention::Retention;
 use ministry_types::snapshots::{Schedule, Snapshots};
 use ministry_types::text::{PathText, quoted};
+use ministry_types::tiers::Tiers;
 use ministry_types::trash::TrashPolicy;
 use ministry_types::volumes::{VolumeId, VolumeSetting, Volumes};
 use ministry_wire::admin::Status;
@@ -20,7 +21,7 @@ use toml::Spanned;
 
 use super::file::{self, Count, Keep, Mistake, Period, Settings, Size};
 use super::steps::Step;
-use super::{export, links};
+use super::{export, links, tiers};
 use crate::snapshots::expiring;
 use crate::{Access, Failure, operator, retention, volumes};
 
@@ -41,6 +42,7 @@ pub struct Present {
     volumes: Volumes,
     snapshots: Arc<Snapshots>,
     retention: Retention,
+    tiers: Arc<Tiers>,
     clients: BTreeSet<String>,
     /// The paths of the file, and those above them, that exist.
     paths: BTreeMap<PathBuf, Found>,
@@ -118,6 +120,7 @@ impl Present {
             status: access.status().await?,
             snapshots: export::snapshots(access).await?,
             retention: retention::read(access).await?,
+            tiers: crate::tiers::read(access).await?,
             clients: volumes::grants(access).await?.keys().map(ToString::to_string).collect(),
             paths,
             linked,
@@ -136,10 +139,18 @@ impl Present {
         Some(map.ministries.get(&map.ownership.owner(self.inode(path)?)?)?.pool)
     }
 
-    /// Pools come first, from the top down, because each needs an empty directory. Schedules come last, because snapshots
+    /// Tiers come first, because the nodes can refuse them. Pools follow, from the top down, because each needs an empty directory. Schedules come last, because snapshots
     /// hinder new volumes and pools.
     pub fn plan(&self, wanted: &Settings) -> Result<Plan, Mistake> {
         let (mut plan, mut made) = (Plan::new(), BTreeSet::new());
+        if let Some(tier) = wanted.tiers.first().filter(|_| self.level < FeatureLevel::TIERS) {
+            return Err(Mistake::of(tier, "a tier needs feature level 4"));
+        }
+        plan.extend(
+            tiers::missing(&self.tiers, wanted)?
+                .into_iter()
+                .map(|(tier, text)| (Step::Tier(tier), text)),
+        );
         let mut pools = Vec::from_iter(&wanted.pools);
         pools.sort_by_key(|pool| &pool.get_ref().path);
         for pool in pools {
@@ -151,6 +162,15 @@ impl Present {
         for volume in &volumes {
             self.plan_directory(volume, &volume.get_ref().path.0, &mut made, &mut plan)?;
             self.plan_volume(volume, &mut plan)?;
+        }
+        // From the inside out, so that no volume follows the one around it meanwhile.
+        for volume in volumes.iter().rev() {
+            let path = &volume.get_ref().path.0;
+            let policy =
+                tiers::policy((&self.tiers, wanted), volume, self.inode(path).map(VolumeId))?;
+            plan.extend(
+                policy.map(|(policy, text)| (Step::TierPolicy(path.clone(), policy), text)),
+            );
         }
         for volume in volumes {
             plan.extend(self.plan_schedule(volume.get_ref())?);

@@ -8,11 +8,13 @@ use ministry_types::balance::BalanceOrder;
 use ministry_types::pools::{PoolId, Replication};
 use ministry_types::retention::RetentionChange;
 use ministry_types::snapshots::Schedule;
+use ministry_types::tiers::Tier;
 use ministry_types::volumes::{VolumeId, VolumeSetting};
 use ministry_wire::snapshots::SnapshotRequest;
 
+use super::tiers::NamedPolicy;
 use crate::target::{self, Directory};
-use crate::{Access, Failure, ministries, operator, retention, snapshots, volumes};
+use crate::{Access, Failure, ministries, operator, retention, snapshots, tiers, volumes};
 
 pub enum Step {
     /// It is private, because the files that are restored into it may be.
@@ -24,6 +26,8 @@ pub enum Step {
     TrashBound(PathBuf, u64),
     Schedule(PathBuf, Schedule),
     Balance(BalanceOrder),
+    Tier(Tier),
+    TierPolicy(PathBuf, NamedPolicy),
 }
 
 async fn find(access: &Access, path: &Path) -> Result<Directory, Failure> {
@@ -74,6 +78,11 @@ impl Step {
                 snapshots::ask(access, &SnapshotRequest::Schedule(id, Some(*schedule)))
                     .await
                     .map(drop)
+            }
+            Step::Tier(tier) => tiers::create(access, tier).await,
+            Step::TierPolicy(path, policy) => {
+                let top = find(access, path).await?;
+                policy.set(access, &top).await
             }
             Step::Balance(order) => ministries::give(access, order).await.map(drop),
         }

@@ -26,7 +26,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("use files without a mount", &["ls", "cat", "get", "put"]),
     (
         "manage directories and backups",
-        &["volume", "quota", "trash", "snapshot", "mirror", "manifest", "backup", "settings"],
+        &[
+            "volume", "quota", "trash", "snapshot", "tier", "mirror", "manifest", "backup",
+            "settings",
+        ],
     ),
     ("see the cluster", &["status", "doctor", "events", "roles", "ministries", "pools", "pgs"]),
     ("find a cause", &["top", "profile", "where", "leases", "why"]),

@@ -33,6 +33,9 @@ pub struct RescueArgs {
     /// Rescue the volume of the snapshot with this name or number, as it is there.
     #[arg(long, value_name = "NAME")]
     pub snapshot: Option<String>,
+    /// Folder with the keys of the buckets: a file for each tier, under its name.
+    #[arg(long, value_name = "DIR", default_value = ministry_types::settings::TIER_KEYS)]
+    pub tier_keys: PathBuf,
 }
 
 /// `ministryctl node`.

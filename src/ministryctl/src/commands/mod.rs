@@ -20,7 +20,7 @@ use self::cluster::{
     balance, clerks, introduce, migration, ministry, node, pool, spread, trust, upgrade,
 };
 use self::data::{du, edit, feed, files, hold, manifest, mirror, remove, stash, sync};
-use self::directories::{backup, quota, settings, snapshot, trash, volume};
+use self::directories::{backup, quota, settings, snapshot, tier, trash, volume};
 use self::inspect::{events, leases, overview, place, profile, top};
 use self::setup::{generate, grants, invite, join, local, monitoring, network, renew, revoke};
 use self::verify::{audit, check, key, rescue, revive, scrub};
@@ -88,6 +88,7 @@ pub async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Put(args) => files::copy(&global, &args, files::Direction::Put).await,
         Command::Rm(args) => remove::run(&global, &args).await,
         Command::Snapshot(command) => snapshot::run(&global, &command).await,
+        Command::Tier(command) => tier::run(&global, &command).await,
         Command::Backup(command) => backup::run(&global, &command).await,
         Command::Settings(command) => Box::pin(settings::run(&global, &command)).await,
         Command::Volume(command) => volume::run(&global, &command).await,

@@ -46,6 +46,10 @@ fn answer(prefix: &str, probe: Probe) -> Probed {
 }
 
 impl Metadata for Files {
+    fn cools(&self, _: VolumeId) -> bool {
+        self.prefix == Some("cooling")
+    }
+
     fn cluster_map(&self) -> Arc<ClusterMap> {
         let mut map = ClusterMap::default();
         let group = PlacementGroup::new(Epoch(1), vec![(NodeId::default(), Incarnation(1))]);
@@ -92,9 +96,21 @@ async fn a_file_whose_ministry_does_not_answer_keeps_its_link() {
 #[tokio::test(start_paused = true)]
 async fn a_file_that_can_have_cold_data_loses_its_link() {
     let (_folder, tree) = store(7..8);
-    tree.pass(&named("hot")).await.unwrap();
-    tree.pass(&named("cold")).await.unwrap();
-    assert_eq!(names(&tree), [""; 0]);
+    for prefix in ["cold", "cooling"] {
+        tree.pass(&named("hot")).await.unwrap();
+        tree.pass(&named(prefix)).await.unwrap();
+        assert_eq!(names(&tree), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_policy_removes_all_links_at_once_and_a_known_one_none() {
+    let (_folder, tree) = store(7..8);
+    for (policies, links) in [("", 1), ("1 true", 0), ("1 true", 1), ("", 1), ("1 true", 0)] {
+        tree.pass(&named("hot")).await.unwrap();
+        tree.begin_with(policies).unwrap();
+        assert_eq!(names(&tree).len(), links, "{policies}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

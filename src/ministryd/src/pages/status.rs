@@ -3,13 +3,14 @@
 use maud::{Markup, html};
 use ministry_report::findings::{Detail, Finding, Urgency, findings, of_health, of_inventory};
 use ministry_report::node_names::NodeNames;
-use ministry_report::schema::ContentsOut;
+use ministry_report::schema::{ContentsOut, TierOut};
 use ministry_report::status;
 use ministry_report::text::{bytes, short};
 use ministry_types::government::Event;
+use ministry_wire::inventory::Inventory;
 
 use super::facts::Facts;
-use super::frame::{Page, gauge};
+use super::frame::{Page, gauge, table};
 use super::loads::LoadHistory;
 use super::{nodes, orders, tree};
 
@@ -55,6 +56,7 @@ pub fn page(facts: &Facts, newest: &[Event], loads: &LoadHistory, detail: Detail
                 "."
             }
         }
+        (tiers(inventory))
         h2 { "Nodes" }
         (nodes::summary(facts))
         (tree::section(&state.ministries, &state.migrations, &NodeNames::from_nodes(&state.nodes)))
@@ -71,6 +73,24 @@ pub fn page(facts: &Facts, newest: &[Event], loads: &LoadHistory, detail: Detail
             ". For programs: " a href="/metrics" { "/metrics" } ", " a href="/health" { "/health" } "." } }
     };
     Page { title, content }
+}
+
+/// The name of a bucket is left out, because the page needs no login.
+fn tiers(inventory: &Inventory) -> Markup {
+    let rows = ministry_report::tiers::all(&inventory.cold);
+    let cells = |of: &TierOut| {
+        html! {
+            td { (of.name) }
+            td { (of.code.as_deref().unwrap_or("bucket")) }
+            @for size in [of.cold_bytes, of.snapshot_bytes, of.garbage_bytes, of.stored_bytes] {
+                td { (size.map_or("-".to_owned(), bytes)) }
+            }
+        }
+    };
+    html! { @if !rows.is_empty() {
+        h2 { "Tiers" }
+        (table(&["Tier", "Place", "Cold", "Snapshots", "Garbage", "Stored"], &rows, cells))
+    } }
 }
 
 fn finding_box(finding: &Finding) -> Markup {

@@ -47,6 +47,7 @@ fn facts(nodes: u8, volumes: u64, name: &str) -> Facts {
         facts
     };
     let inventory = Inventory {
+        cold: Default::default(),
         time: Timestamp::new(600, 0),
         volumes: (0..volumes).map(volume).collect(),
         hosts: (1..=nodes).map(|number| (id(number), format!("store{number}"))).collect(),

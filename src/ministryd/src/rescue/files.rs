@@ -3,7 +3,7 @@
 //! [`SalvagedChunk`] chooses between the replicas of file data. Each file whose replicas differ is named. It needs
 //! attention only if the right data is not known.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
@@ -25,6 +25,7 @@ use ministry_types::{
 };
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
 
+use super::cold::{ColdReader, overlay};
 use super::metadata::Metadata;
 use super::{Source, warn};
 
@@ -102,6 +103,7 @@ impl Report {
 pub fn write_tree(
     sources: &[Source],
     metadata: &Metadata,
+    cold: ColdReader,
     target: &Path,
 ) -> anyhow::Result<Report> {
     let gone_back = sources.iter().filter(|source| source.has_gone_back(sources, &metadata.map));
@@ -116,6 +118,7 @@ pub fn write_tree(
     let mut writer = Writer {
         sources,
         metadata,
+        cold,
         target,
         report,
         names: HashMap::new(),
@@ -143,6 +146,7 @@ pub fn write_tree(
 struct Writer<'a> {
     sources: &'a [Source],
     metadata: &'a Metadata,
+    cold: ColdReader,
     target: &'a Path,
     report: Report,
     /// The first path of each directory, and of each file with several names.
@@ -239,8 +243,12 @@ impl Writer<'_> {
                         for layer in self.layers(&attributes)? {
                             self.chunks(&file, &attributes, *chunk_bytes, layer, &mut doubts)?;
                         }
-                        self.report.add(path, &doubts, attributes.allocated_bytes);
-                        self.note_cold(path, &attributes)?;
+                        let cold = self.cold_segments(&file, path, &attributes)?;
+                        self.report.add(
+                            path,
+                            &doubts,
+                            attributes.allocated_bytes.saturating_sub(cold),
+                        );
                     }
                     _ => match self.ask(inode, &Query::Read { inode, access })? {
                         Answer::Content { inline: Some(content), .. } => {
@@ -270,23 +278,30 @@ impl Writer<'_> {
         self.set_attributes(path, &attributes)
     }
 
-    /// Reports the bytes of a file that only a tier has. They look like holes at the replicas.
-    fn note_cold(&mut self, path: &Path, of: &Attributes) -> anyhow::Result<()> {
+    /// Writes the bytes of a file that a tier has, and reports those that it does not give. Returns the size of both.
+    fn cold_segments(&mut self, file: &File, path: &Path, of: &Attributes) -> anyhow::Result<u64> {
         let (machine, sequence) =
             (self.metadata.ministry(of.inode)?, of.layout.truncate_sequence());
-        let (mut next, mut bytes) = (Some(0), 0);
+        let (mut next, mut all, mut missing) = (Some(0), 0, BTreeMap::<String, u64>::new());
         while let Some(start) = next
             && let Some(chunk) =
                 machine.namespace().cold_chunk(machine.reader(), of.inode, start / CHUNK_BYTES)?
         {
-            let cold = chunk.segments.iter().filter(|segment| segment.answers(sequence));
-            (next, bytes) =
-                (chunk.next, bytes + cold.map(|segment| segment.allocated(sequence)).sum::<u64>());
+            for segment in chunk.segments.iter().filter(|segment| segment.answers(sequence)) {
+                match self.cold.fetch(of.inode, segment) {
+                    Ok(blocks) => overlay(file, (of.size, sequence), segment, &blocks)
+                        .context("cannot write it")?,
+                    Err(why) => *missing.entry(why).or_default() += segment.allocated(sequence),
+                }
+                all += segment.allocated(sequence);
+                self.show(all);
+            }
+            next = chunk.next;
         }
-        if bytes > 0 {
-            self.report.missing.push(format!("/{}: {bytes} bytes are in a tier", path.text()));
+        for (why, bytes) in missing.into_iter().filter(|(_, bytes)| *bytes > 0) {
+            self.report.missing.push(format!("/{}: lacks {bytes} bytes {why}", path.text()));
         }
-        Ok(())
+        Ok(all)
     }
 
     /// Returns the shadows to write over each other, after `None` for the live objects. The oldest has the last word.

@@ -21,6 +21,7 @@ use ministry_types::migration::BatchNumber;
 use ministry_types::routing::Routing;
 use ministry_types::snapshots::{Snapshot, SnapshotId};
 use ministry_types::text::PathText;
+use ministry_types::tiers::Tiers;
 use ministry_types::{GroupId, InodeId, LogPosition, MinistryId};
 
 use super::{Source, warn};
@@ -34,6 +35,7 @@ const MINISTRIES_AHEAD: u64 = 64;
 /// The newest state of the cluster and of each ministry.
 pub struct Metadata {
     pub map: Arc<ClusterMap>,
+    pub tiers: Arc<Tiers>,
     pub ministries: BTreeMap<MinistryId, NamespaceMachine>,
     /// The snapshot to rescue instead of the live files.
     pub snapshot: Option<Snapshot>,
@@ -150,7 +152,8 @@ impl Metadata {
             }
             id.0 += 1;
         }
-        Ok(Metadata { snapshot, ..Metadata::new(map, ministries, outdated) })
+        let tiers = Arc::clone(government.government().tiers());
+        Ok(Metadata { snapshot, tiers, ..Metadata::new(map, ministries, outdated) })
     }
 
     /// Finishes the committed transactions. Else a moved file could have two names, or none.
@@ -176,7 +179,7 @@ impl Metadata {
         }
         let batches =
             ministries.iter().map(|(id, machine)| (*id, LastBatch::of(machine))).collect();
-        Metadata { map, ministries, snapshot: None, outdated, batches }
+        Metadata { map, tiers: Arc::default(), ministries, snapshot: None, outdated, batches }
     }
 
     /// Returns the state with the best records of an inode. The map can be older or newer than the ministries.

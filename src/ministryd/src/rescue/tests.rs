@@ -22,6 +22,7 @@ use ministry_types::{
     Timestamp,
 };
 
+use super::cold::ColdReader;
 use super::files::write_tree;
 use super::metadata::Metadata;
 
@@ -158,7 +159,9 @@ fn rescue_with_owner(
         |of: &Ministry| (of.id, NamespaceMachine::open(of.id, Arc::new(of.kv.clone())).unwrap());
     let metadata = Metadata::new(Arc::new(map), ministries.map(open).into(), Vec::new());
     let target = tempfile::tempdir().unwrap();
-    let report = write_tree(&[], &metadata, target.path()).unwrap();
+    let cold =
+        ColdReader::new(Arc::default(), ministry_roles::cold::no_shelves(), Vec::new()).unwrap();
+    let report = write_tree(&[], &metadata, cold, target.path()).unwrap();
     (target, report.missing)
 }
 
@@ -243,10 +246,13 @@ fn the_holes_of_a_cold_file_are_not_taken_for_its_data() {
     one.apply(&Command::Cold { epoch, inode, step: ColdStep::Mark });
     one.apply(&Command::TruncatesDone { epoch, done: vec![(inode, sequence)] });
     for (step, missing) in [
-        (SegmentStep::Begin { end: start + 8192, tier: TierId(1), sequence }, vec![]),
+        (
+            SegmentStep::Begin { end: start + 8192, tier: TierId(1), sequence, holders: vec![] },
+            vec![],
+        ),
         (
             SegmentStep::Commit(Content { bytes: 8000, blocks: vec![0b11], ..Content::default() }),
-            vec!["/cold: 8192 bytes are in a tier"],
+            vec!["/cold: lacks 8192 bytes in a tier that no folder knows"],
         ),
     ] {
         let step = ColdStep::Segment(

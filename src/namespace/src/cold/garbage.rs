@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use ministry_types::InodeId;
 use ministry_types::cold::{Segment, SegmentId, Stage};
 use ministry_types::kv::{KvError, KvRead};
+use ministry_types::tiers::Tiers;
 use serde::{Deserialize, Serialize};
 
 use crate::state::keys::Kind;
@@ -29,6 +30,13 @@ pub struct GarbageRow {
     pub garbage: Garbage,
     /// The file exists, and a member has missed its thaw. A bad master could still spread its holes.
     pub is_held: bool,
+}
+
+impl GarbageRow {
+    /// Returns whether it waits for an operator.
+    pub fn awaits_pruning(&self, tiers: &Tiers) -> bool {
+        self.is_held && !tiers.has_pruned(self.garbage.segment.tier, self.garbage.since.version)
+    }
 }
 
 impl Namespace {

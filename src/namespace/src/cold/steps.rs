@@ -3,7 +3,7 @@
 use std::ops::{ControlFlow, Range};
 
 use ministry_types::cold::{
-    Content, MARKED, Segment, SegmentChange, SegmentStep, Stage, is_marked,
+    Content, MARKED, Segment, SegmentChange, SegmentStep, Stage, Stripe, is_marked,
 };
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
@@ -61,9 +61,10 @@ impl Work<'_> {
     ) -> Ruled<bool> {
         let (records, SegmentChange { start, id, step }) = (self.records(), change);
         let file = records.inode_here(inode)?;
-        if let SegmentStep::Begin { end, tier, sequence } = *step {
+        if let SegmentStep::Begin { end, tier, sequence, ref holders } = *step {
             let (bytes, id, cuts, content) = (*start..end, *id, Vec::new(), Content::default());
-            let new = Segment { bytes, id, tier, stage: Stage::Copying, sequence, cuts, content };
+            let (stage, stripe) = (Stage::Copying, Stripe::new(holders));
+            let new = Segment { bytes, id, tier, stage, sequence, cuts, content, stripe };
             return file.map_or(Ok(false), |file| self.begin_segment(&file, &new));
         }
         let key = self.keys.segment(inode, *start);
@@ -159,6 +160,8 @@ fn advance(segment: &mut Segment, step: &SegmentStep, history: &History) -> bool
             segment.content = content.clone();
             Stage::Cold { is_released: false }
         }
+        (Stage::Copying, SegmentStep::Repair(_)) => return false,
+        (_, SegmentStep::Repair(step)) => return segment.stripe.apply(*step),
         (Stage::Cold { .. }, SegmentStep::Released) => Stage::Cold { is_released: true },
         (Stage::Cold { .. }, &SegmentStep::Thaw { round }) => Stage::Thawing { round },
         (Stage::Thawing { round: last }, &SegmentStep::Thaw { round }) if round > last => {

@@ -1,17 +1,18 @@
 //! Finds the files that can cool, and the records that need a step.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use ministry_types::cold::{Segment, is_marked};
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::CHUNK_BYTES;
-use ministry_types::tiers::Tier;
+use ministry_types::tiers::{Tier, TierId};
 use ministry_types::volumes::VolumeId;
-use ministry_types::{InodeId, Timestamp};
+use ministry_types::{ChunkNumber, InodeId, Timestamp};
 
 use crate::Namespace;
 use crate::state::keys::Kind;
-use crate::state::records::{InodeRecord, read_number, read_value};
+use crate::state::records::{InodeRecord, Records, read_number, read_value};
 
 /// A named file with data at storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,20 @@ pub struct SegmentRow {
     pub segment: Segment,
     /// `None`: nobody can read it, so it can be dropped.
     pub volume: Option<VolumeId>,
+}
+
+impl Records<'_> {
+    /// Returns the allocated bytes of a chunk that are not cold, or 0 if they are too few for a tier.
+    fn hot_bytes(
+        &self,
+        file: &InodeRecord,
+        chunk: ChunkNumber,
+        allocated: u64,
+        tier: &Tier,
+    ) -> Result<u64, KvError> {
+        let hot = allocated.saturating_sub(self.cold_bytes(file, chunk)?);
+        Ok(if hot < tier.data_bytes_min() { 0 } else { hot })
+    }
 }
 
 impl Namespace {
@@ -90,10 +105,10 @@ impl Namespace {
         let (length, sequence) = (tier.segment_bytes, history.sequence());
         let chunks = (keys.allocation(inode, from / CHUNK_BYTES), keys.allocation(inode, u64::MAX));
         records.each(&chunks, |key, value| {
-            if read_value::<u64>(key, value)? < tier.data_bytes_min() {
+            let chunk = read_number(key)?;
+            if records.hot_bytes(&file, chunk, read_value(key, value)?, tier)? == 0 {
                 return Ok(ControlFlow::Continue(()));
             }
-            let chunk = read_number(key)?;
             let taken = records.cold_chunk(&file, chunk)?.segments;
             let first = from.next_multiple_of(length).max(chunk * CHUNK_BYTES);
             let end = file.attributes.size.min((chunk + 1) * CHUNK_BYTES);
@@ -104,6 +119,45 @@ impl Namespace {
         })?;
         let is_ready = is_marked(sequence) && history.confirmed == sequence;
         Ok(found.map(|start| HotSegment { start, sequence, is_ready }))
+    }
+
+    /// Returns the bytes of a file that may be able to go to a tier.
+    pub fn hot_bytes(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+        tier: &Tier,
+    ) -> Result<u64, KvError> {
+        let (records, keys, mut sum) = (self.records(state), self.keys, 0);
+        let Some(file) = records.inode_here(inode)? else { return Ok(0) };
+        records.each(
+            &(keys.allocation(inode, 0), keys.allocation(inode, u64::MAX)),
+            |key, value| {
+                sum +=
+                    records.hot_bytes(&file, read_number(key)?, read_value(key, value)?, tier)?;
+                Ok(ControlFlow::Continue(()))
+            },
+        )?;
+        Ok(sum)
+    }
+
+    /// Returns the bytes of a file in each tier.
+    pub fn tiers_of(
+        &self,
+        state: &dyn KvRead,
+        inode: InodeId,
+    ) -> Result<BTreeMap<TierId, u64>, KvError> {
+        let (records, mut sums) = (self.records(state), BTreeMap::new());
+        let Some(file) = records.inode_here(inode)? else { return Ok(sums) };
+        let history = records.history(&file)?;
+        records.each_segment(inode, 0..u64::MAX, |stored| {
+            let segment = history.update(stored);
+            if segment.is_in_tier() {
+                *sums.entry(segment.tier).or_default() += segment.allocated(u64::MAX);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(sums)
     }
 
     /// Returns at most `max` records, from a file and an offset on. Those of a frozen batch can be wrong.

@@ -69,7 +69,10 @@ impl File {
 
     fn begin(&mut self, number: u64) -> bool {
         let (end, sequence) = ((number + 1) * SEGMENT_BYTES, self.sequence());
-        self.step(number, SegmentStep::Begin { end, tier: TierId(1), sequence })
+        self.step(
+            number,
+            SegmentStep::Begin { end, tier: TierId(1), sequence, holders: Vec::new() },
+        )
     }
 
     fn records(&self) -> Vec<Segment> {

@@ -39,6 +39,7 @@ pub fn of_inventory(inventory: &Inventory, detail: Detail) -> Vec<Finding> {
             Some("ministryctl quota list".to_owned()),
         );
     }
+    super::tiers::of_tiers(&inventory.cold, detail == Detail::Names, &mut found);
     of_losses(inventory, detail, &mut found);
     of_refused(inventory, detail, &mut found);
     of_exposed(inventory, detail, &mut found);

@@ -30,8 +30,11 @@ pub struct Rhythm {
 }
 
 impl Rhythm {
-    /// A week. Only tests have another one.
+    /// A week.
     pub const OF_BUCKET: Rhythm = Rhythm { interval: Duration::from_hours(1), beats: 168 };
+
+    /// Two hours, in which the readers of a removed record end. No clone shares the fragments.
+    pub const OF_CODE: Rhythm = Rhythm { beats: 2, ..Rhythm::OF_BUCKET };
 
     /// Returns the time for which garbage stays.
     pub fn delay(self) -> Duration {
@@ -89,9 +92,21 @@ pub struct Beats {
     counted: VecDeque<MapVersion>,
     pause: Option<Pause>,
     is_claimed: bool,
+    /// The number of all beats, also of those in a pause.
+    total: u64,
 }
 
 impl Beats {
+    /// Returns the beats of a new tier. No other cluster has records of its pieces, so it takes the names that an earlier one has left.
+    pub(super) fn of_new_tier() -> Beats {
+        Beats { is_claimed: true, ..Beats::default() }
+    }
+
+    /// Returns the number of all beats. It is a clock that outlasts ministers.
+    pub fn total(&self) -> u64 {
+        self.total
+    }
+
     /// Returns why the tier is paused.
     pub fn pause(&self) -> Option<Pause> {
         self.pause
@@ -156,7 +171,7 @@ impl Beats {
                     self.stop(Pause::Gap);
                 }
                 self.names.retain(|own| own == name || others.contains(own));
-                self.last = Some(*time);
+                (self.last, self.total) = (Some(*time), self.total + 1);
                 self.counted.extend(self.pause.is_none().then_some(now));
                 if self.counted.len() > rhythm.beats.into() {
                     self.counted.pop_front();

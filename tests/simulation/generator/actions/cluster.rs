@@ -179,7 +179,8 @@ pub fn compare_replicas(stage: &mut Stage<'_>) -> Option<()> {
                 // A hole at the end is not stored.
                 let mut bytes = bytes.to_vec();
                 bytes.resize(expected.len(), 0);
-                world.tier.overlay(inode, &records, &mut bytes).expect("the tier has its pieces");
+                tier::overlay(stage.run, inode, &records, &mut bytes)
+                    .expect("the tier has its pieces");
                 first_wrong_byte(&bytes, expected)
             });
             let what = format_args!("node {node} has a wrong byte of {object}: {wrong:?}");

@@ -7,23 +7,27 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ministry_client::OpenFlags;
-use ministry_roles::cold::Item;
+use ministry_roles::cold::{Item, Verdict};
 use ministry_roles::government::Order;
+use ministry_storage::Disk;
+use ministry_storage::fragments::fragment_path;
 use ministry_types::cold::{self, Segment};
 use ministry_types::limits::{BLOCK_BYTES, INLINE_BYTES_MAX};
 use ministry_types::tiers::{
-    BeatName, BeatStep, Pause, Rhythm, Tier, TierChange, TierId, TierPolicy,
+    BeatName, BeatStep, Check, Code, Pause, Place, Rhythm, Tier, TierChange, TierId, TierPolicy,
 };
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Attributes, InodeId, Layout};
 
 use super::{cluster, data, names, snapshots};
+use crate::fragments::Disks;
 use crate::generator::model::NAMES;
 use crate::generator::stage::{Actor, OpenFile, Stage};
 use crate::run::Run;
 use crate::{tier, trace};
 
-const COOL: TierPolicy = TierPolicy::Cool { tier: TierId(1), after: Duration::ZERO };
+const COOL: TierPolicy =
+    TierPolicy::Cool { tier: TierId(1), after: Duration::ZERO, is_early_when_full: false };
 /// Time in which a file cools, unless a snapshot, a wrong clock or an absent mount prevents that.
 const COOLS: u64 = 5_000;
 const RHYTHM: Rhythm = Rhythm { interval: Duration::from_millis(700), beats: 3 };
@@ -33,7 +37,9 @@ pub fn begin(stage: &mut Stage<'_>) -> Option<()> {
     let segment_bytes = stage.one_of([16, 32, 64, 256]) << 10;
     let delay = stage.one_of([0, 2, 20]);
     stage.run.world.tier.delay.store(delay, Relaxed);
-    let tier = Tier { name: "cold".to_owned(), segment_bytes, rhythm: RHYTHM };
+    let code = Code { data: stage.one_of([2, 3]), parity: 2 };
+    let place = if stage.one_in(2) { Place::Code(code) } else { tier::bucket() };
+    let tier = Tier { segment_bytes, rhythm: RHYTHM, ..Tier::new("cold", place) };
     stage.run.world.order(&Order::Tier(TierChange::Create(tier)));
     stage.until("the tier exists", |run| run.routing().tiers.were_used())?;
     set_policy(stage, COOL)
@@ -270,6 +276,42 @@ pub fn careless_tier(stage: &mut Stage<'_>) -> Option<()> {
     passed.and(verify(stage, file?.inode))
 }
 
+/// Each piece of a file loses as many fragments as its code allows. They are replaced beside a fault.
+pub fn lose_fragments(stage: &mut Stage<'_>) -> Option<()> {
+    let tier = stage.run.routing().tiers.get(TierId(1))?.clone();
+    let parity = tier.code().filter(|_| !stage.is_harmed)?.parity;
+    let inode = prepare_cold(stage)?.inode;
+    cluster::await_calm(stage)?;
+    let disks = Disks::of(&stage.run.world);
+    for segment in tier::records(stage.run, inode).iter().filter(|of| of.stage == RELEASED) {
+        let fragments = &segment.stripe.fragments;
+        for _ in 0..parity {
+            let lost = fragments[stage.below(fragments.len())];
+            let (disk, path) = (disks.disk(lost.holder)?, fragment_path(segment.id, lost.serial));
+            let _unless_lost =
+                stage.one_in(2) && disk.damage(&path, 7, 1) || disk.remove(&path).is_ok();
+        }
+    }
+    let check = Order::Tier(TierChange::Check(Check { tier: TierId(1), reads: true }));
+    stage.run.world.order(&check);
+    let delay = stage.below(60) as u64;
+    stage.pass(delay)?;
+    let _unless_another_goes_on = cluster::fault(stage);
+    cluster::await_calm(stage)?;
+    verify(stage, inode)?;
+    stage.until("the fragments are replaced", |run| {
+        if !trace::tick().is_multiple_of(500) {
+            return false;
+        }
+        // A new minister does not answer an earlier request.
+        run.world.order(&check);
+        let pieces = tier::pieces(run);
+        let is_whole =
+            |of| tier::block_on(pieces.check(&tier, (inode, of), true)) == Ok(Verdict::Readable);
+        tier::records(run, inode).iter().filter(|of| of.stage == RELEASED).all(is_whole)
+    })
+}
+
 /// The policy `hot` brings everything back, beside a fault.
 pub fn heat(stage: &mut Stage<'_>) -> Option<()> {
     prepare(stage, has_released)?;
@@ -340,6 +382,14 @@ pub fn end(stage: &mut Stage<'_>) -> Option<()> {
     let garbage = tier::garbage(stage.run);
     stage.same("garbage that is not deleted", garbage.iter().find(|row| !row.is_held), None)?;
     let held = BTreeSet::from_iter(garbage.iter().map(|row| row.garbage.segment.id));
+    // An older copy of a disk has what was deleted since.
+    if !stage.is_harmed {
+        let mut left = Disks::of(&stage.run.world).pieces();
+        held.iter().for_each(|id| _ = left.remove(&id.to_string()));
+        stage.same("the pieces with fragments", left.first(), None)?;
+    }
+    let is_coded = stage.run.routing().tiers.get(TierId(1))?.code().is_some();
+    let held = if is_coded { BTreeSet::new() } else { held };
     stage.same(
         "the pieces in the tier",
         stage.run.world.tier.items.pieces().into_keys().collect(),

@@ -8,13 +8,14 @@ use ministry_namespace::{HotSegment, QuietFile};
 use ministry_types::cold::{Stage, is_marked};
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::routing::Routing;
-use ministry_types::tiers::{Tier, TierId, TierPolicy, Tiers};
+use ministry_types::tiers::{Beats, Obstacle, Tier, TierId, Tiers};
 use ministry_types::{InodeId, Timestamp};
 use ministry_wire::data::cold::ColdOrder;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::minister::Minister;
 use crate::minister::state::cleanup_pacing::CleanupFailure;
+use crate::minister::state::cold_findings::Waiting;
 use crate::runner::{Backoff, Failure, Job, Step, until};
 
 const PAGE_INODES: usize = 256;
@@ -37,6 +38,19 @@ pub(super) struct Cooler<'a> {
     offset: u64,
     /// The tiers at the start of the pass.
     seen: Arc<Tiers>,
+    /// The passes of this shortage. Each takes files that are half as old, so the oldest go first.
+    halvings: u32,
+    /// What this pass has had to leave.
+    waiting: Waiting,
+}
+
+/// How the attempt for a segment has ended.
+enum Attempt {
+    /// The next one begins at this offset.
+    Made(u64),
+    /// The file has no further one, or is no longer due.
+    NoneLeft,
+    Hindered(Obstacle),
 }
 
 impl Job for Cooler<'_> {
@@ -49,15 +63,27 @@ impl Job for Cooler<'_> {
         let map = Arc::clone(&self.minister.member.context.map.borrow());
         match (self.files.front().copied(), self.next) {
             (Some(file), _) => {
-                let (began, cooled) = (Instant::now(), self.cool_next(&map, file).await);
-                match cooled {
-                    Ok(Some(end)) => self.offset = end,
-                    _ => (_, self.offset) = (self.files.pop_front(), 0),
-                }
+                let (began, attempt) = (Instant::now(), self.cool_next(&map, file).await);
                 // The requests of clients have shared the disks meanwhile.
                 sleep(began.elapsed().min(PAUSE_MIN)).await;
-                cooled
-                    .map(|end| if end.is_some() { Step::Done } else { Step::Again(Duration::ZERO) })
+                if let Ok(Attempt::Made(end)) = attempt {
+                    self.offset = end;
+                    return Ok(Step::Done);
+                }
+                (_, self.offset) = (self.files.pop_front(), 0);
+                match &attempt {
+                    Ok(Attempt::Hindered(obstacle)) => self.note(&map, file, *obstacle).await?,
+                    Ok(_) => {}
+                    Err(_) => {
+                        // After failures, a pass takes long to end.
+                        self.note(&map, file, Obstacle::Unavailable).await?;
+                        self.minister
+                            .cold
+                            .findings
+                            .send_modify(|all| all.waiting = self.waiting.clone());
+                    }
+                }
+                attempt.map(|_| Step::Again(Duration::ZERO))
             }
             (None, Some(from)) => self.read_page(&map, from).await,
             (None, None) => Ok(Step::Done),
@@ -68,20 +94,34 @@ impl Job for Cooler<'_> {
         if self.next.is_some() || !self.files.is_empty() {
             return;
         }
-        let maps = &self.minister.member.context.map;
-        let pause = self.seen.shortest_wait().map(|wait| (wait / 4).clamp(PAUSE_MIN, PAUSE_MAX));
+        let result = (self.seen.requests().searches, std::mem::take(&mut self.waiting));
+        self.minister.cold.findings.send_if_modified(|all| {
+            let is_new = (all.searched, &all.waiting) != (result.0, &result.1);
+            (all.searched, all.waiting) = result;
+            is_new
+        });
+        let (maps, wait) =
+            (&self.minister.member.context.map, self.seen.shortest_wait(self.halvings));
+        let goes_lower = self.seen.policies().values().any(|policy| {
+            self.seen.wait(*policy, self.halvings) != self.seen.wait(*policy, u32::MAX)
+        });
+        let pause = |wait: Duration| {
+            if goes_lower { PAUSE_MIN } else { (wait / 4).clamp(PAUSE_MIN, PAUSE_MAX) }
+        };
         let changed = until(maps.clone(), |map| outlook(&map.tiers) != outlook(&self.seen));
-        match pause {
+        match wait.map(pause) {
             Some(pause) => _ = timeout(pause, changed).await,
             None => changed.await,
         }
         (self.seen, self.next) = (Arc::clone(&maps.borrow().tiers), Some(InodeId(0)));
+        self.halvings = if self.seen.is_short() { self.halvings.saturating_add(1) } else { 0 };
     }
 }
 
 impl<'a> Cooler<'a> {
     pub fn new(minister: &'a Minister) -> Self {
-        Cooler { minister, next: None, files: VecDeque::new(), offset: 0, seen: Arc::default() }
+        let (next, files, offset, seen, halvings, waiting) = Default::default();
+        Cooler { minister, next, files, offset, seen, halvings, waiting }
     }
 
     /// Returns the time at which a file must have been changed last, to have been quiet for so long.
@@ -90,15 +130,47 @@ impl<'a> Cooler<'a> {
         Timestamp(self.minister.member.context.clock.now().0.saturating_sub(wait))
     }
 
-    /// Returns the tier of a file, if it may cool now.
+    /// Returns the tier of a file, if it is old enough.
     fn tier_of<'m>(&self, map: &'m Routing, file: QuietFile) -> Option<(TierId, &'m Tier)> {
-        let TierPolicy::Cool { tier, after } = map.tiers.policy(&map.volumes, file.volume)? else {
-            return None;
+        let policy = map.tiers.policy(&map.volumes, file.volume)?;
+        let is_due = file.ctime <= self.quiet_since(map.tiers.wait(policy, self.halvings)?);
+        policy.tier().filter(|_| is_due).and_then(|id| Some((id, map.tiers.get(id)?)))
+    }
+
+    /// Returns why a file cannot cool now.
+    fn obstacle(
+        &self,
+        map: &Routing,
+        inode: InodeId,
+        id: TierId,
+    ) -> Result<Option<Obstacle>, Failure> {
+        let Minister { reign, cold, member, .. } = self.minister;
+        let shadows =
+            reign.read_served(inode, |state| member.machine.namespace().shadows(state, inode))?;
+        Ok(match shadows.here() {
+            _ if !map.tiers.beats(id).is_some_and(Beats::allow_cooling) => Some(Obstacle::Paused),
+            Some(shadows) if !shadows.is_empty() => Some(Obstacle::Snapshot),
+            Some(_) if reign.is_open() => (!cold.is_unused(inode)).then_some(Obstacle::Open),
+            _ => Some(Obstacle::Unavailable),
+        })
+    }
+
+    /// Counts the hot bytes of a file as waiting.
+    async fn note(
+        &mut self,
+        map: &Routing,
+        file: QuietFile,
+        obstacle: Obstacle,
+    ) -> Result<(), Failure> {
+        let Some(tier) = self.tier_of(map, file).map(|(_, tier)| tier.clone()) else {
+            return Ok(());
         };
-        let is_due = map.tiers.beats(tier)?.allow_cooling()
-            && file.ctime <= self.quiet_since(after)
-            && self.minister.cold.is_unused(file.inode);
-        Some((tier, map.tiers.get(tier).filter(|_| is_due)?))
+        let counted =
+            self.minister.reign.scan(move |rules, state| rules.hot_bytes(state, file.inode, &tier));
+        if let bytes @ 1.. = counted.await? {
+            *self.waiting.entry(file.volume).or_default().entry(obstacle).or_default() += bytes;
+        }
+        Ok(())
     }
 
     fn find(&self, inode: InodeId, from: u64, tier: &Tier) -> Result<Option<HotSegment>, Failure> {
@@ -113,7 +185,9 @@ impl<'a> Cooler<'a> {
     /// Marks all files of a page first, so that storage confirms their marks together.
     async fn read_page(&mut self, map: &Routing, from: InodeId) -> Result<Step, Failure> {
         let (minister, began) = (self.minister, Instant::now());
-        let Some(before) = map.tiers.shortest_wait().map(|wait| self.quiet_since(wait)) else {
+        let Some(before) =
+            map.tiers.shortest_wait(self.halvings).map(|wait| self.quiet_since(wait))
+        else {
             self.next = None;
             return Ok(Step::Done);
         };
@@ -123,30 +197,39 @@ impl<'a> Cooler<'a> {
         let ((files, next), rest) = (page.await?, began.elapsed() * PAGE_REST);
         self.next = next;
         for file in files {
-            let Some((_, tier)) = self.tier_of(map, file) else { continue };
+            let Some((id, tier)) = self.tier_of(map, file) else { continue };
+            if let Some(obstacle) = self.obstacle(map, file.inode, id)? {
+                self.note(map, file, obstacle).await?;
+                continue;
+            }
             let Some(first) = self.find(file.inode, 0, tier)? else { continue };
             // A file that cannot be marked now waits for the next pass.
-            if is_marked(first.sequence) || minister.cold.mark(file.inode).await.is_ok() {
-                self.files.push_back(file);
+            match is_marked(first.sequence) || minister.cold.mark(file.inode).await.is_ok() {
+                true => self.files.push_back(file),
+                false => self.note(map, file, Obstacle::Open).await?,
             }
         }
         Ok(Step::Again(rest))
     }
 
-    /// Tries the next segment of a file, and returns its end. `None`: the pass has no further one.
-    async fn cool_next(&self, map: &Routing, file: QuietFile) -> Result<Option<u64>, Failure> {
+    /// Tries the next segment of a file.
+    async fn cool_next(&self, map: &Routing, file: QuietFile) -> Result<Attempt, Failure> {
         let (Minister { cold, reign, member, .. }, inode) = (self.minister, file.inode);
         // A large file takes long, and may be in use again.
         let is_unchanged = reign.attributes(inode)?.is_some_and(|now| now.ctime == file.ctime);
         let Some((id, tier)) = self.tier_of(map, file).filter(|_| is_unchanged) else {
-            return Ok(None);
+            return Ok(Attempt::NoneLeft);
         };
+        if let Some(obstacle) = self.obstacle(map, inode, id)? {
+            return Ok(Attempt::Hindered(obstacle));
+        }
         let began = Instant::now();
         let HotSegment { start, sequence, .. } = loop {
             match self.find(inode, self.offset, tier)? {
                 Some(found) if found.is_ready => break found,
                 Some(_) if began.elapsed() < MARK_PATIENCE => sleep(MARK_POLL).await,
-                _ => return Ok(None),
+                Some(_) => return Ok(Attempt::Hindered(Obstacle::Unavailable)),
+                None => return Ok(Attempt::NoneLeft),
             }
         };
         *cold.attempt.lock() = Some((inode, start));
@@ -154,7 +237,9 @@ impl<'a> Cooler<'a> {
         *cold.attempt.lock() = None;
         match ordered {
             Ok(()) => {}
-            Err(CleanupFailure::Unavailable | CleanupFailure::Waiting) => return Ok(None),
+            Err(CleanupFailure::Unavailable | CleanupFailure::Waiting) => {
+                return Ok(Attempt::Hindered(Obstacle::Unavailable));
+            }
             Err(CleanupFailure::Refused) => {
                 return Err(Failure(format!(
                     "file {inode} cannot be copied to the tier {}",
@@ -173,11 +258,12 @@ impl<'a> Cooler<'a> {
             let _else_the_tending_repeats_it =
                 cold.order((inode, start), ColdOrder::Release(new.id)).await;
         }
-        Ok(Some(start + tier.segment_bytes))
+        Ok(Attempt::Made(start + tier.segment_bytes))
     }
 }
 
 /// Returns what decides about cooling. Most beats change none of it.
 fn outlook(tiers: &Tiers) -> impl PartialEq {
-    (tiers.policies(), Vec::from_iter(tiers.iter().map(|(_, _, beats)| beats.allow_cooling())))
+    let are_open = Vec::from_iter(tiers.iter().map(|(_, _, beats)| beats.allow_cooling()));
+    (tiers.policies(), are_open, tiers.requests().searches, tiers.is_short())
 }

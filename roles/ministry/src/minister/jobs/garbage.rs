@@ -1,9 +1,9 @@
 //! Deletes the pieces that have been garbage for long enough. Nothing else deletes a piece.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ministry_cold::Item;
 use ministry_namespace::{Garbage, GarbageRow};
 use ministry_types::InodeId;
 use ministry_types::cold::SegmentId;
@@ -23,8 +23,8 @@ pub(super) struct Collector<'a> {
     seen: Arc<Tiers>,
     /// The last row that this pass has read.
     after: Option<(InodeId, SegmentId)>,
-    /// Why a deletion of this pass has failed. Its tier is left alone until the next one.
-    failed: Vec<(TierId, String)>,
+    /// Why a deletion of this pass has failed. Its bucket is left alone until the next one.
+    failed: BTreeMap<TierId, String>,
 }
 
 impl Job for Collector<'_> {
@@ -51,7 +51,7 @@ impl Job for Collector<'_> {
             if self.is_due(&row) && reign.is_served(row.inode)? {
                 match self.delete(&row.garbage).await {
                     Ok(()) => cold.forget(row.inode, row.garbage.segment.id).await?,
-                    Err(why) => self.failed.push((row.garbage.segment.tier, why)),
+                    Err(why) => _ = self.failed.insert(row.garbage.segment.tier, why),
                 }
             }
         }
@@ -67,11 +67,11 @@ impl Job for Collector<'_> {
 
 impl<'a> Collector<'a> {
     pub fn new(minister: &'a Minister) -> Self {
-        Collector { minister, seen: Arc::default(), after: None, failed: Vec::new() }
+        Collector { minister, seen: Arc::default(), after: None, failed: BTreeMap::new() }
     }
 
     /// A map can lag and a clock can jump, so both must say that the row is old.
-    fn is_due(&self, GarbageRow { garbage, is_held, .. }: &GarbageRow) -> bool {
+    fn is_due(&self, row @ GarbageRow { garbage, .. }: &GarbageRow) -> bool {
         let (context, id) = (&self.minister.member.context, garbage.segment.tier);
         let tiers = Arc::clone(&context.map.borrow().tiers);
         let age = u64::try_from(context.clock.now().0.saturating_sub(garbage.since.time.0));
@@ -80,20 +80,19 @@ impl<'a> Collector<'a> {
                 && age.is_ok_and(|age| Duration::from_nanos(age) >= tier.rhythm.delay())
         });
         (is_old || mutant!("garbage-has-no-delay"))
-            && !is_held
-            && self.failed.iter().all(|(tier, _)| *tier != id)
+            && !row.awaits_pruning(&tiers)
+            // The other pieces of a code have other holders.
+            && (!self.failed.contains_key(&id) || !garbage.segment.stripe.fragments.is_empty())
     }
 
     async fn delete(&self, Garbage { segment, .. }: &Garbage) -> Result<(), String> {
         let context = &self.minister.member.context;
         let tier = context.map.borrow().tiers.get(segment.tier).cloned().ok_or("a tier is gone")?;
-        let deleted = async {
-            let shelf = (context.shelves)(&tier)?;
-            let deleted = timeout(DELETION_TIMEOUT, shelf.delete(Item::Piece(segment.id))).await;
-            deleted.map_err(|_| "it does not answer")?.map_err(|error| error.to_string())
+        let why = match timeout(DELETION_TIMEOUT, context.pieces.delete(&tier, segment)).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it does not answer".to_owned(),
         };
-        deleted
-            .await
-            .map_err(|why: String| format!("the tier {} deletes nothing: {why}", tier.name))
+        Err(format!("the tier {} keeps garbage: {why}", tier.name))
     }
 }

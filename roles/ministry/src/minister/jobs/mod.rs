@@ -3,14 +3,17 @@
 mod census;
 mod claims;
 mod cleanup;
+mod cold_census;
 mod cooling;
 mod ephemerals;
 mod following;
+mod fragment_moves;
 mod garbage;
 mod learners;
 mod load;
 mod locator;
 mod orphans;
+mod piece_checks;
 mod reclaim;
 mod removal;
 mod settling;
@@ -107,6 +110,9 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "pruning", || snapshots::Pruner::new(minister)),
             runner.run(reign, "cooling", || cooling::Cooler::new(minister)),
             runner.run(reign, "tending", || tending::Tender::new(minister)),
+            runner.run(reign, "cold-census", || cold_census::ColdCounter::new(minister)),
+            runner.run(reign, "piece-checks", || piece_checks::PieceChecker::new(minister)),
+            runner.run(reign, "fragment-moves", || fragment_moves::FragmentMover::new(minister)),
             runner.run(reign, "garbage", || garbage::Collector::new(minister)),
             runner.run(reign, "ephemerals", || ephemerals::EphemeralExpiry { minister }),
             runner.run(reign, "orphans", || orphans::OrphanRelease::new(minister, &self.orphans)),

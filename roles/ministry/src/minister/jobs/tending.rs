@@ -6,12 +6,13 @@ use std::time::Duration;
 use ministry_namespace::SegmentRow;
 use ministry_types::InodeId;
 use ministry_types::cold::{SegmentChange, SegmentStep, Stage};
-use ministry_types::tiers::{TierPolicy, Tiers};
+use ministry_types::routing::Routing;
 use ministry_wire::data::cold::ColdOrder;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::minister::Minister;
+use crate::minister::services::cold::alive;
 use crate::runner::{Backoff, Failure, Job, Step, until};
 
 const PAGE_RECORDS: usize = 256;
@@ -20,11 +21,11 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a page, as a multiple of the time in which it was read.
 const PAGE_REST: u32 = 49;
 
-/// A pass follows each change of the state or of the policies.
+/// A pass follows each change of the state or of the policies, and the return of a holder.
 pub(super) struct Tender<'a> {
     minister: &'a Minister,
     changes: watch::Receiver<()>,
-    seen: Arc<Tiers>,
+    seen: Arc<Routing>,
     next: (InodeId, u64),
     /// Why a step of this pass has failed.
     failure: Option<Failure>,
@@ -64,11 +65,11 @@ impl Job for Tender<'_> {
         tokio::select! {
             biased;
             _the_sender_stays = self.changes.changed() => {}
-            () = until(maps.clone(), |map| map.tiers.policies() != self.seen.policies()) => {}
+            () = until(maps.clone(), |map| outlook(map) != outlook(&self.seen)) => {}
         }
         sleep(PAUSE).await;
         self.changes.mark_unchanged();
-        self.seen = Arc::clone(&maps.borrow().tiers);
+        self.seen = Arc::clone(&maps.borrow());
     }
 }
 
@@ -97,10 +98,7 @@ impl<'a> Tender<'a> {
         };
         let is_misplaced = volume.is_some_and(|volume| {
             let map = member.context.map.borrow();
-            let policy = map.tiers.policy(&map.volumes, volume);
-            policy.is_some_and(
-                |of| !matches!(of, TierPolicy::Cool { tier, .. } if tier == segment.tier),
-            )
+            map.tiers.is_misplaced(&map.volumes, volume, segment.tier)
         });
         let is_cooling = *cold.attempt.lock() == Some(key);
         match segment.stage {
@@ -115,7 +113,11 @@ impl<'a> Tender<'a> {
                     Err(Failure("a member of the ministry lacks the newest records".to_owned()))
                 }
             },
-            _ => Ok(()),
+            _ => self.minister.mending.tidy(*inode, segment).await,
         }
     }
+}
+
+fn outlook(map: &Routing) -> impl PartialEq {
+    (map.tiers.policies(), alive(map))
 }

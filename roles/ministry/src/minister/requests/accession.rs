@@ -17,7 +17,8 @@ use crate::minister::reign::Reign;
 use crate::minister::reign::level::follow_cluster;
 use crate::minister::reign::ranges::take_ranges;
 use crate::minister::services::{
-    Checks, ColdData, Feed, Migrations, Quotas, Removal, Snapshots, Transactions, Trash, Volumes,
+    Checks, ColdData, Feed, Mending, Migrations, Quotas, Removal, Snapshots, Transactions, Trash,
+    Volumes,
 };
 use crate::minister::state::closing_locks::ClosingLocks;
 use crate::minister::state::reclaim::Reclaim;
@@ -87,7 +88,8 @@ impl Minister {
         let rights = layer!(WriteRights: member, reign, claims, admission, recalls, shadows);
         let reports = layer!(Reports: member, reign, claims, admission, writes, recalls, rights);
         let checks = layer!(Checks: member, reign);
-        let cold = layer!(ColdData: member, reign, admission, shadows; attempt);
+        let cold = layer!(ColdData: member, reign, admission, shadows; attempt, findings, counted, checked_bytes);
+        let mending = layer!(Mending: member, reign, cold);
         let trash = layer!(Trash: member, reign, orphans; shares);
         let volumes = layer!(Volumes: member, reign, recalls, checks, trash; confirmed);
         let removal = layer!(Removal: member, reign, orphans, recalls);
@@ -113,6 +115,7 @@ impl Minister {
             reports,
             checks,
             cold,
+            mending,
             trash,
             volumes,
             removal,

@@ -24,7 +24,8 @@ use super::coherence::{
 };
 use super::reign::Reign;
 use super::services::{
-    Checks, ColdData, Feed, Migrations, Quotas, Removal, Snapshots, Transactions, Trash, Volumes,
+    Checks, ColdData, Feed, Mending, Migrations, Quotas, Removal, Snapshots, Transactions, Trash,
+    Volumes,
 };
 use super::state::closing_locks::ClosingLocks;
 use super::state::referrals::Referrals;
@@ -56,6 +57,7 @@ pub struct Minister {
     pub checks: Arc<Checks>,
     /// The records of cold data.
     pub cold: Arc<ColdData>,
+    pub(crate) mending: Arc<Mending>,
     /// The trash.
     pub trash: Arc<Trash>,
     /// The volumes.

@@ -1,24 +1,31 @@
 //! Marks files, and keeps the records of their segments for the masters of file data. See `docs/design/cold-data.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{ColdStep, Command, CommandReply, Moment};
-use ministry_types::InodeId;
 use ministry_types::cold::{LedgerReply, LedgerRequest, SegmentChange, SegmentId, SegmentStep};
 use ministry_types::format::FeatureLevel;
+use ministry_types::government::NodeCondition;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::mutant;
+use ministry_types::routing::Routing;
+use ministry_types::tiers::{ColdCensus, TierId};
+use ministry_types::{InodeId, LogIndex, MapVersion, NodeId};
 use ministry_wire::data::cold::{ColdAction, ColdOrder};
 use ministry_wire::data::{DataAction, DataOutcome, DataRequest};
 use ministry_wire::minister::Refusal;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::member::Member;
 use crate::minister::coherence::{Admission, Shadows};
 use crate::minister::reign::Reign;
 use crate::minister::state::cleanup_pacing::CleanupFailure;
+use crate::minister::state::cold_findings::ColdFindings;
 use crate::minister::state::leases::busy;
 
 /// How long a release waits for the members of the ministry.
@@ -33,9 +40,42 @@ pub struct ColdData {
     pub(crate) shadows: Arc<Shadows>,
     /// The file and the start of the segment that a master is cooling for this reign. Any other attempt is left over.
     pub(crate) attempt: Mutex<Option<(InodeId, u64)>>,
+    pub(crate) findings: watch::Sender<ColdFindings>,
+    pub(crate) counted: watch::Sender<Option<Counted>>,
+    /// The progress of the checks.
+    pub(crate) checked_bytes: AtomicU64,
+}
+
+/// The last census of a reign.
+pub(crate) struct Counted {
+    pub census: ColdCensus,
+    pub began: Instant,
+    /// The state and the map when it began.
+    pub basis: (LogIndex, MapVersion),
+}
+
+/// Returns the nodes that answer the president.
+pub(crate) fn alive(map: &Routing) -> BTreeSet<NodeId> {
+    let alive = map.nodes.iter().filter(|(_, of)| of.condition == NodeCondition::Alive);
+    alive.map(|(node, _)| *node).collect()
 }
 
 impl ColdData {
+    /// Returns the last census, if there is one.
+    pub fn census(&self) -> Option<ColdCensus> {
+        let now = (self.member.machine.applied_index(), self.member.context.map.borrow().version);
+        let checked_bytes = self.checked_bytes.load(Ordering::Relaxed);
+        self.counted.borrow().as_ref().map(|Counted { census, began, basis }| {
+            let age = if *basis == now { Duration::ZERO } else { began.elapsed() };
+            ColdCensus { age, checked_bytes, ..census.clone() }
+        })
+    }
+
+    /// Returns the bytes of a file in each tier.
+    pub async fn tiers_of(&self, inode: InodeId) -> Result<BTreeMap<TierId, u64>, Refusal> {
+        self.reign.scan(move |rules, state| rules.tiers_of(state, inode)).await
+    }
+
     /// Answers a master. It waits for no client, reclaim or snapshot, because these can be waiting for that master.
     pub async fn ledger(&self, request: LedgerRequest) -> Result<LedgerReply, Refusal> {
         let LedgerRequest { inode, chunk, change } = request;
@@ -49,9 +89,16 @@ impl ColdData {
         Ok(LedgerReply { is_changed, chunk: found.here().ok_or_else(busy)? })
     }
 
-    /// A client with a right to write may keep writes, which must not wait for a tier.
+    /// A client with a right to write may keep writes, which must not wait for a tier. A removed tier gets nothing.
     fn allows(&self, inode: InodeId, step: &SegmentStep) -> bool {
-        !matches!(step, SegmentStep::Begin { .. } | SegmentStep::Commit(_)) || self.is_unused(inode)
+        match step {
+            SegmentStep::Begin { tier, .. } => {
+                self.is_unused(inode)
+                    && self.member.context.map.borrow().tiers.beats(*tier).is_some()
+            }
+            SegmentStep::Commit(_) => self.is_unused(inode),
+            _ => true,
+        }
     }
 
     /// Returns whether no client may write to a file.

@@ -3,6 +3,7 @@
 pub mod check;
 pub mod cold;
 pub mod feed;
+pub mod mending;
 pub mod migration;
 pub mod quotas;
 pub mod removal;
@@ -14,6 +15,7 @@ pub mod volumes;
 pub use check::Checks;
 pub use cold::ColdData;
 pub use feed::Feed;
+pub use mending::Mending;
 pub use migration::Migrations;
 pub use quotas::Quotas;
 pub use removal::Removal;

@@ -4,6 +4,7 @@ pub mod append_turns;
 pub mod claims;
 pub mod cleanup_pacing;
 pub mod closing_locks;
+pub mod cold_findings;
 pub mod cursor;
 pub mod dealer;
 pub mod feed;

@@ -1,9 +1,11 @@
 //! Copies a segment to its tier, and later frees it at the replicas.
 
+use std::fmt::Display;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_cold::{Item, Piece, describe};
+use ministry_cold::{Piece, describe};
 use ministry_storage::chunk_store::{REGION_BYTES, is_zero};
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_types::cold::{
@@ -11,15 +13,17 @@ use ministry_types::cold::{
 };
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::mutant;
-use ministry_types::tiers::{Tier, TierId};
+use ministry_types::tiers::{Code, Tier, TierId};
 use ministry_wire::data::DataError;
 use tokio::time::Instant;
 
 use super::master::{Master, waiting};
-use super::units::TIER_TIMEOUT;
 use crate::disk::proof::Proof;
 use crate::recovery::{agreement, destruction};
 use crate::replication::loans::confirm;
+
+/// Time limit for storing a piece. It is enough for half a megabit a second.
+const PUT_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Returns the bytes of a range by regions.
 pub(super) fn regions(bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
@@ -36,19 +40,22 @@ impl Master {
         sequence: u64,
     ) -> Result<(), DataError> {
         let _turn = self.cold.cooling.acquire().await;
-        let (tier, _) = self.shelf(id).map_err(of_tier)?;
+        let tier = self.tier(id)?;
         let bytes = start..start + tier.segment_bytes;
         self.check_whole()?;
         if !self.has_enough(&bytes, &tier).await {
             return Ok(());
         }
         let mut attempt = SegmentId([0; 16]);
-        (self.cold.environment.entropy)(&mut attempt.0);
-        let step = SegmentStep::Begin { end: bytes.end, tier: id, sequence };
+        (self.cold.environment.pieces.entropy)(&mut attempt.0);
+        let width = tier.code().map_or(0, Code::width);
+        let holders = self.cold.environment.pieces.place(&tier, &[], width).await;
+        let holders = holders.map_err(|why| waiting(&why.to_string()))?;
+        let step = SegmentStep::Begin { end: bytes.end, tier: id, sequence, holders };
         // The writes that have passed the gate end first. Each later one abandons the attempt.
         let place = self.lock(&bytes).await?;
         let Some(segment) = self.step(SegmentChange { start, id: attempt, step }).await? else {
-            return Ok(());
+            return Err(waiting("the file is in use"));
         };
         drop(place);
         let copied = self.copy(segment.clone()).await;
@@ -111,7 +118,7 @@ impl Master {
     async fn copy(&self, mut segment: Segment) -> Result<Content, DataError> {
         let (data, inode, mut key) =
             (self.read_agreed(&segment).await?, self.object.inode, PieceKey::default());
-        (self.cold.environment.entropy)(&mut key.0);
+        (self.cold.environment.pieces.entropy)(&mut key.0);
         let seal = move || {
             segment.content = describe(&data, key);
             let sealed = Bytes::from(Piece::of(inode, &segment).seal(&data));
@@ -121,20 +128,20 @@ impl Master {
         if segment.content.bytes == 0 {
             return Err(waiting("the segment has no data any more"));
         }
-        let (tier, shelf) = self.shelf(segment.tier).map_err(of_tier)?;
-        let failed = |why: String| DataError::Disk(format!("the tier {}: {why}", tier.name));
-        let put =
-            self.call("the tier", TIER_TIMEOUT, shelf.put(Item::Piece(segment.id), sealed)).await;
-        put.map_err(of_tier)?.map_err(|error| failed(error.to_string()))?;
+        let tier = self.tier(segment.tier)?;
+        let put = self.cold.environment.pieces.put(&tier, &segment, sealed);
+        let put = self.call("the tier", PUT_TIMEOUT, put).await;
+        put.map_err(of_tier)?.map_err(|why| failure(&tier, why))?;
         if mutant!("piece-is-not-read-back") {
             return Ok(segment.content);
         }
         let all = 0..segment.content.count();
-        let stored = self.try_fetch(&segment, all).await.map_err(of_tier)?.map_err(failed)?;
+        let stored = self.try_fetch(&segment, all).await.map_err(of_tier)?;
+        let stored = stored.map_err(|why| failure(&tier, why))?;
         let blocks = data.chunks(BLOCK_BYTES).filter(|block| !is_zero(block));
         match blocks.eq(stored.chunks(BLOCK_BYTES)) {
             true => Ok(segment.content),
-            false => Err(failed("the piece has other bytes".to_owned())),
+            false => Err(failure(&tier, "the piece has other bytes")),
         }
     }
 
@@ -155,6 +162,12 @@ impl Master {
 }
 
 /// A minister pauses its cooling after such an error.
+fn failure(tier: &Tier, why: impl Display) -> DataError {
+    tracing::warn!(tier = tier.name, %why, "a segment cannot be copied to its tier");
+    DataError::Disk(format!("the tier {}: {why}", tier.name))
+}
+
+/// Blames the tier for a call that has got no answer.
 fn of_tier(error: DataError) -> DataError {
     match error {
         DataError::Waiting(text) => DataError::Disk(text),

@@ -20,7 +20,7 @@ mod units;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use ministry_cold::{Entropy, Shelves};
+use ministry_cold::Pieces;
 use ministry_roles_common::threads::Threads;
 use ministry_types::cold::{LedgerReply, LedgerRequest};
 use ministry_types::tiers::Tiers;
@@ -56,10 +56,8 @@ pub struct ColdEnvironment {
     pub ledger: Ledger,
     /// Returns the tiers. They are at least as new as the cluster map.
     pub tiers: Arc<dyn Fn() -> Arc<Tiers> + Send + Sync>,
-    /// Have the pieces.
-    pub shelves: Shelves,
-    /// Gives ids and keys.
-    pub entropy: Entropy,
+    /// Reaches their pieces.
+    pub pieces: Pieces,
 }
 
 /// The state of this node's masters for cold data.

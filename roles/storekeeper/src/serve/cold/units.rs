@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_cold::{Piece, Shelf, ShelfError};
-use ministry_types::cold::{Segment, SegmentId};
+use ministry_cold::{Piece, ShelfError};
+use ministry_types::cold::{Fragment, Segment, SegmentId};
+use ministry_types::government::NodeCondition;
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::tiers::{Tier, TierId};
 use ministry_wire::data::DataError;
@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use super::master::{Master, waiting};
 
 const CACHED_BYTES_MAX: usize = 64 << 20;
-/// Time limit of a call to a tier.
-pub(super) const TIER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit of a read from a tier.
+const TIER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A piece, and the number of one of its units.
 pub(super) type UnitId = (SegmentId, u64);
@@ -56,49 +56,60 @@ impl Units {
 }
 
 impl Master {
-    pub(super) fn shelf(&self, id: TierId) -> Result<(Tier, Arc<dyn Shelf>), DataError> {
-        let (environment, unknown) = (&self.cold.environment, "this node does not know the tier");
-        let tier = (environment.tiers)().get(id).cloned().ok_or_else(|| waiting(unknown))?;
-        let shelf = (environment.shelves)(&tier).map_err(|why| unavailable(&tier, &why))?;
-        Ok((tier, shelf))
+    pub(super) fn tier(&self, id: TierId) -> Result<Tier, DataError> {
+        let tier = (self.cold.environment.tiers)().get(id).cloned();
+        tier.ok_or_else(|| waiting("this node does not know the tier"))
     }
 
-    /// Returns blocks of a piece. The inner error says why the tier has lost them.
+    /// Returns blocks of a piece. The inner error is that of the tier.
     pub(super) async fn try_fetch(
         &self,
         segment: &Segment,
         blocks: Range<u64>,
-    ) -> Result<Result<Bytes, String>, DataError> {
-        let ((tier, shelf), inode) = (self.shelf(segment.tier)?, self.object.inode);
-        let bytes = Piece::of(inode, segment).sealed_bytes(&blocks);
-        let sealed = match self.call("the tier", TIER_TIMEOUT, shelf.get(segment.id, bytes)).await?
-        {
-            Ok(sealed) => sealed,
-            Err(missing @ ShelfError::Missing) => return Ok(Err(missing.to_string())),
-            Err(ShelfError::Unavailable(why)) => return Err(unavailable(&tier, &why)),
-        };
-        let segment = segment.clone();
-        let opened =
-            self.compute(move || Piece::of(inode, &segment).open(&blocks, &sealed)).await?;
-        Ok(opened.map(Bytes::from).map_err(|forged| forged.to_string()))
+    ) -> Result<Result<Bytes, ShelfError>, DataError> {
+        let (tier, pieces) = (self.tier(segment.tier)?, &self.cold.environment.pieces);
+        self.call(
+            "the tier",
+            TIER_TIMEOUT,
+            pieces.open(&tier, (self.object.inode, segment), blocks),
+        )
+        .await
     }
 
-    /// Returns blocks of a piece. `None`: the piece was deleted after its record.
+    /// Returns blocks of a piece. `None`: its record has changed, so the caller must look at it again.
     pub(super) async fn fetch(
         &self,
         segment: &Segment,
         blocks: Range<u64>,
     ) -> Result<Option<Bytes>, DataError> {
-        let why = match self.try_fetch(segment, blocks).await? {
-            Ok(blocks) => return Ok(Some(blocks)),
-            Err(why) => why,
+        let (fetched, start) = (self.try_fetch(segment, blocks).await?, segment.bytes.start);
+        let (map, fragments) = (self.replication().view.map(), &segment.stripe.fragments);
+        // The minister moves fragments without telling the master.
+        let may_have_moved = |of: &Fragment| {
+            fetched.is_err()
+                || map
+                    .nodes
+                    .get(&of.holder)
+                    .is_none_or(|node| node.draining || node.condition != NodeCondition::Alive)
         };
-        let start = segment.bytes.start;
-        if self.reload(start, segment.id).await?.is_none_or(|now| now.stage != segment.stage) {
-            return Ok(None);
+        let is_doubtful =
+            fetched == Err(ShelfError::Missing) || fragments.iter().any(may_have_moved);
+        let now = if is_doubtful {
+            self.reload(start, segment.id).await
+        } else {
+            Ok(Some(segment.clone()))
+        };
+        let is_same =
+            |now: Segment| now.stage == segment.stage && now.stripe.fragments == *fragments;
+        match fetched {
+            Ok(blocks) => Ok(Some(blocks)),
+            Err(_) if !now?.is_some_and(is_same) => Ok(None),
+            Err(ShelfError::Unavailable(why)) => Err(unavailable(&self.tier(segment.tier)?, &why)),
+            Err(ShelfError::Missing) => {
+                tracing::error!(inode = %self.object.inode, start, piece = %segment.id, "a piece of cold data is missing or damaged");
+                Err(DataError::Damaged { block: start / BLOCK_BYTES as u64 })
+            }
         }
-        tracing::error!(inode = %self.object.inode, start, piece = %segment.id, why, "cold data cannot be read");
-        Err(DataError::Damaged { block: start / BLOCK_BYTES as u64 })
     }
 
     /// Puts a unit into the cache, unless its record is gone.

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_admin::access::Repeat;
 use ministry_admin::nodes::{cut_links, find};
-use ministry_admin::{Access, Failure, Kind};
+use ministry_admin::{Access, Failure, Kind, tiers};
 use ministry_report::schema::NodeDrainedOut;
 use ministry_report::status as report;
 use ministry_telemetry::progress::Progress;
 use ministry_types::NodeId;
 use ministry_types::government::{ClusterMap, NodeCondition};
+use ministry_wire::admin::Status;
 use tokio::time::{Instant, sleep};
 
 use crate::cli::{Global, NodeDrainArgs, NodeRemoveArgs, NodeReplaceArgs};
@@ -37,7 +38,10 @@ pub async fn drain(global: &Global, args: &NodeDrainArgs) -> Result<(), Failure>
     set_draining(&mut access, node, !args.undo).await?;
     let out = match args.wait {
         true => until_empty(&mut access, node).await?,
-        false => report::drained(&access.status().await?, node),
+        false => {
+            let status = access.status().await?;
+            drained(&access, &status, node).await
+        }
     };
     let name = node.short();
     print(global, &out, |out| match (args.undo, out.is_empty) {
@@ -68,6 +72,16 @@ async fn set_draining(access: &mut Access, node: NodeId, draining: bool) -> Resu
     change.await
 }
 
+/// Returns what a node still has. The fragments of a revoked one are lost, and are rebuilt without it.
+async fn drained(access: &Access, status: &Status, node: NodeId) -> NodeDrainedOut {
+    let mut out = report::drained(status, node);
+    if status.map.nodes.get(&node).is_some_and(|of| of.condition != NodeCondition::Revoked) {
+        out.fragments = tiers::look(access, status).await.ok().and_then(|of| of.fragments_at(node));
+        out.is_empty &= out.fragments == Some(0);
+    }
+    out
+}
+
 /// Waits until a drained node is empty, and prints the progress.
 async fn until_empty(access: &mut Access, node: NodeId) -> Result<NodeDrainedOut, Failure> {
     access.wait_long();
@@ -79,11 +93,11 @@ async fn until_empty(access: &mut Access, node: NodeId) -> Result<NodeDrainedOut
             let now = report.storage.copied_bytes;
             copied += now.saturating_sub(counters.insert(report.node, now).unwrap_or(now));
         }
-        let out = report::drained(&status, node);
+        let out = drained(access, &status, node).await;
         if out.is_empty {
             return Ok(out);
         }
-        let parts = (out.placement_groups + out.ministries) as u64;
+        let parts = (out.placement_groups + out.ministries) as u64 + out.fragments.unwrap_or(0);
         total = parts.max(total);
         progress.set(
             total - parts,
@@ -109,8 +123,10 @@ fn left(out: &NodeDrainedOut) -> String {
         (false, true) => ", and it is an elector",
         (false, false) => "",
     };
+    let fragments = out.fragments.filter(|count| *count > 0);
+    let fragments = fragments.map(|count| format!("{count} fragments, ")).unwrap_or_default();
     format!(
-        "{} placement groups and {} ministries are still to be moved{role}",
+        "{fragments}{} placement groups and {} ministries are still to be moved{role}",
         out.placement_groups, out.ministries
     )
 }
@@ -176,7 +192,11 @@ pub async fn ok_to_stop(global: &Global, node: &str) -> Result<(), Failure> {
         return Err(Failure::text(Kind::Unreachable, text));
     }
     let cut = cut_links(&access, &status, node).await?;
-    let (out, name) = (report::ok_to_stop(&status, node, &cut), node.short());
+    let (mut out, name) = (report::ok_to_stop(&status, node, &cut), node.short());
+    if let Some(why) = tiers::look(&access, &status).await?.why_needed(&status.map, node) {
+        out.ok = false;
+        out.effects.push(format!("Reads of cold data may wait, because {why}."));
+    }
     print(global, &out, |out| match out.ok {
         true => format!("node {name} may stop. Without it:\n{}\n", out.effects.join("\n")),
         false => format!("without node {name}:\n{}\n", out.effects.join("\n")),

@@ -4,5 +4,6 @@ pub mod backup;
 pub mod quota;
 pub mod settings;
 pub mod snapshot;
+pub mod tier;
 pub mod trash;
 pub mod volume;

@@ -1,18 +1,22 @@
 //! `where`: the ministry of a path, the storage nodes of its data, and its leases.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::anyhow;
-use ministry_admin::Failure;
 use ministry_admin::argument::Argument;
 use ministry_admin::operator::with_path;
+use ministry_admin::{Access, Failure};
 use ministry_client::Client;
 use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{ChunkOut, ReplicaOut, WhereOut};
 use ministry_report::status as report;
+use ministry_transport::Target;
+use ministry_types::cold::is_marked;
 use ministry_types::government::ClusterMap;
 use ministry_types::text::PathText;
-use ministry_types::{Attributes, Caller, Layout};
+use ministry_types::{Attributes, Caller, InodeId, Layout};
+use ministry_wire::admin::AdminClient;
 
 use crate::cli::{Global, WhereArgs};
 use crate::commands::print;
@@ -32,6 +36,9 @@ pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
     let mut out = WhereOut { leases, ..place(&path, &attributes, &map, args.chunks)? };
     // The map of a client has no host names, added clerks or loads.
     let status = access.status().await?;
+    if is_marked(attributes.layout.truncate_sequence()) {
+        out.cold_bytes = cold_bytes(&access, &status.map, attributes.inode).await;
+    }
     let nodes = report::nodes(&status);
     for replica in out.chunks.iter_mut().flat_map(|chunk| &mut chunk.replicas) {
         replica.address =
@@ -42,6 +49,18 @@ pub async fn run(global: &Global, args: &WhereArgs) -> Result<(), Failure> {
         out.ministry = ministry;
     }
     print(global, &out, |out| render::place(out, &NodeNames::from_nodes(&nodes)))
+}
+
+/// Asks the minister of a file for its bytes in each tier.
+async fn cold_bytes(
+    access: &Access,
+    map: &ClusterMap,
+    inode: InodeId,
+) -> Option<BTreeMap<String, u64>> {
+    let minister = map.ministries.get(&map.ownership.owner(inode)?)?.minister?;
+    let request =
+        |client: AdminClient, context| async move { client.tiers_of(context, inode).await };
+    access.ask_node(Target::node(minister, map.address(minister)?), request).await.ok()?
 }
 
 /// Returns the ministry, the layout and the chunk replicas of an object.
@@ -80,6 +99,7 @@ fn place(
         kind: attributes.kind.to_string(),
         size_bytes: attributes.size,
         allocated_bytes: attributes.allocated_bytes,
+        cold_bytes: Some(Default::default()),
         ministry: report::ministry(number, ministry, &[]),
         layout: layout.to_owned(),
         chunk_bytes,
@@ -91,7 +111,7 @@ fn place(
 
 #[cfg(test)]
 mod tests {
-    use ministry_types::{FileKind, InodeId, MinistryId, Timestamp};
+    use ministry_types::{FileKind, MinistryId, Timestamp};
 
     use super::*;
 

@@ -21,6 +21,8 @@ pub fn run(args: &RescueArgs) -> Result<(), Failure> {
         .arg("--to")
         .arg(&args.to)
         .args(snapshot)
+        .arg("--tier-keys")
+        .arg(&args.tier_keys)
         .exec();
     Err(Failure::new(
         Kind::Failed,

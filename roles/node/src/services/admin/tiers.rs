@@ -1,0 +1,133 @@
+//! The requests about tiers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use ministry_types::NodeId;
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
+use ministry_types::government::NodeCondition;
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::tiers::{BeatStep, Tier, TierChange, TierId, Tiers};
+use ministry_wire::admin::AdminError;
+use ministry_wire::node::NodeClient;
+use ministry_wire::tiers::BUCKET_TEST_TIME_MAX;
+
+use super::{AdminService, refused};
+use crate::cold_status;
+use crate::government::Order;
+
+impl AdminService {
+    pub(super) async fn change_tiers(
+        &self,
+        change: Option<TierChange>,
+    ) -> Result<Arc<Tiers>, AdminError> {
+        self.check_president().await?;
+        self.log.group.linearize(ATTEMPT_TIMEOUT).await.map_err(|_| AdminError::NoPresident)?;
+        if let Some(change) = change
+            && self.is_needed(&change).await.map_err(refused)?
+        {
+            self.order(Order::Tier(change), &self.asked()).await?;
+        }
+        Ok(Arc::clone(self.log.government().tiers()))
+    }
+
+    /// Makes the checks that the cluster log cannot make. `false`: an earlier attempt has made the change.
+    async fn is_needed(&self, change: &TierChange) -> Result<bool, String> {
+        let government = self.log.government();
+        government.check_tiers()?;
+        let tiers = government.tiers();
+        match change {
+            TierChange::Create(tier) if tiers.named(&tier.name).is_some_and(|of| of.1 == tier) => {
+                return Ok(false);
+            }
+            TierChange::Remove(id) if tiers.get(*id).is_some() && tiers.beats(*id).is_none() => {
+                return Ok(false);
+            }
+            TierChange::Shortage(_)
+            | TierChange::Beat(_, BeatStep::Announce(_) | BeatStep::Count { .. }) => {
+                return Err("only the president gives this order".to_owned());
+            }
+            _ => Tiers::clone(tiers).apply(change, government.volumes(), Default::default())?,
+        }
+        match change {
+            TierChange::Create(tier) => self.test_place(tier).await?,
+            TierChange::Remove(id) => self.check_empty(*id).await?,
+            TierChange::Prune(_)
+                if !government.pgs().groups.iter().all(|group| group.is_whole()) =>
+            {
+                return Err(
+                    "held pieces are kept while a member of a placement group is not in sync"
+                        .to_owned(),
+                );
+            }
+            _ => {}
+        }
+        Ok(true)
+    }
+
+    async fn test_place(&self, tier: &Tier) -> Result<(), String> {
+        let map = Arc::clone(&self.log.map().borrow());
+        if let Some(code) = tier.code() {
+            let nodes = map.nodes.values().filter(|of| of.takes_fragments());
+            return code.check_fit(nodes.map(|of| &*of.profile.failure_domain));
+        }
+        let alive = map.nodes.iter().filter(|(_, of)| of.condition == NodeCondition::Alive);
+        let tests = Vec::from_iter(alive.map(|(node, _)| self.test_bucket(*node, tier.clone())));
+        let mut failures = BTreeMap::<String, Vec<String>>::new();
+        for (node, result) in join_all(tests).await {
+            result
+                .err()
+                .into_iter()
+                .for_each(|why| failures.entry(why).or_default().push(node.short()));
+        }
+        let lines = failures.iter().map(|(why, nodes)| format!("node {}: {why}", nodes.join(", ")));
+        match failures.is_empty() {
+            true => Ok(()),
+            false => Err(format!(
+                "{} cannot be a tier: {}",
+                tier.place,
+                Vec::from_iter(lines).join("; ")
+            )),
+        }
+    }
+
+    async fn test_bucket(&self, node: NodeId, tier: Tier) -> (NodeId, Result<(), String>) {
+        if node == self.log.me {
+            return (node, self.status.tiering.buckets.test(&tier).await);
+        }
+        let request =
+            |client: NodeClient, context| async move { client.test_bucket(context, tier).await };
+        let limit = BUCKET_TEST_TIME_MAX + ATTEMPT_TIMEOUT;
+        let asked = self.calls.call_since(WIRE_VERSION_OF_LEVEL_4, node, limit, request).await;
+        (node, asked.unwrap_or_else(|_| Err("the node does not answer".to_owned())))
+    }
+
+    async fn check_empty(&self, id: TierId) -> Result<(), String> {
+        let census = cold_status::census(&self.calls).await;
+        let census = census.ok_or("a minister has not counted its cold data: try again")?;
+        if !self.log.routing().borrow().migrations.is_empty() {
+            return Err(
+                "a migration is running, so the pieces cannot be counted: try again".to_owned()
+            );
+        }
+        match census.tiers.get(&id).map_or(0, |of| of.pieces) {
+            0 => Ok(()),
+            count => {
+                Err(format!("the tier still has {count} pieces: see 'ministryctl tier status'"))
+            }
+        }
+    }
+
+    /// Fails while a node that can return holds fragments.
+    pub(super) async fn check_holds_nothing(&self, node: NodeId) -> Result<(), String> {
+        if self.log.government().is_revoked(node) {
+            return Ok(());
+        }
+        match Box::pin(cold_status::take(&self.status)).await.fragments_at(node) {
+            Some(0) => Ok(()),
+            Some(count) => Err(format!("the node holds {count} fragments of cold data")),
+            None => Err("a minister has not counted the node's fragments of cold data".to_owned()),
+        }
+    }
+}

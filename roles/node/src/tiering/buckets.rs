@@ -1,0 +1,104 @@
+//! Finds out whether this node can use the buckets.
+//!
+//! A bucket can take long, so a task asks it, and callers get the last result if the new one is late.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use metrics::gauge;
+use ministry_types::cold::SegmentId;
+use ministry_types::tiers::{Tier, TierId};
+use ministry_wire::tiers::BUCKET_TEST_TIME_MAX;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+
+use crate::cluster_log::ClusterLog;
+use crate::cold::{Item, Pieces, ShelfError};
+
+/// Time after which it asks although nobody wants to know. Each request costs money.
+const REFRESH_AFTER: Duration = Duration::from_mins(5);
+/// Time for which a result is new enough.
+const KEPT_FOR: Duration = Duration::from_secs(5);
+/// Time for which a caller waits for a new one.
+const PATIENCE: Duration = Duration::from_millis(500);
+
+type Failures = BTreeMap<TierId, String>;
+
+/// See the module.
+pub(crate) struct Buckets {
+    pieces: Pieces,
+    wanted: Notify,
+    last: watch::Sender<Option<(Instant, Failures)>>,
+}
+
+async fn limited(call: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    let late = |_| format!("it has not answered in {} s", BUCKET_TEST_TIME_MAX.as_secs());
+    timeout(BUCKET_TEST_TIME_MAX, call).await.map_err(late)?
+}
+
+impl Buckets {
+    pub fn new(pieces: Pieces) -> Buckets {
+        Buckets { pieces, wanted: Notify::new(), last: watch::Sender::default() }
+    }
+
+    /// Makes each kind of request that a tier needs, and leaves nothing behind if they work.
+    pub async fn test(&self, tier: &Tier) -> Result<(), String> {
+        let mut id = SegmentId([0; 16]);
+        (self.pieces.entropy)(&mut id.0);
+        let cannot =
+            |what: &'static str| move |error: ShelfError| format!("cannot {what}: {error}");
+        limited(async {
+            let shelf = self.pieces.shelf(tier).map_err(cannot("use it"))?;
+            shelf.beats().await.map_err(cannot("list it"))?;
+            shelf
+                .put(Item::Piece(id), Bytes::copy_from_slice(&id.0))
+                .await
+                .map_err(cannot("write to it"))?;
+            let found = shelf.get(id, 4..12).await;
+            shelf.delete(Item::Piece(id)).await.map_err(cannot("delete from it"))?;
+            let is_right = found.map_err(cannot("read from it"))? == id.0[4..12];
+            is_right.then_some(()).ok_or_else(|| "gets other bytes than it has stored".to_owned())
+        })
+        .await
+    }
+
+    /// Returns why this node cannot list buckets.
+    pub async fn failures(&self) -> Failures {
+        let mut last = self.last.subscribe();
+        if last.borrow().as_ref().is_none_or(|(at, _)| at.elapsed() >= KEPT_FOR) {
+            self.wanted.notify_one();
+            let _the_last_result_will_do = timeout(PATIENCE, last.changed()).await;
+        }
+        last.borrow().as_ref().map(|(_, failures)| failures.clone()).unwrap_or_default()
+    }
+
+    /// Never returns. Cancel safe.
+    pub async fn run(self: Arc<Self>, log: ClusterLog) {
+        let mut gauges = Vec::<metrics::Gauge>::new();
+        loop {
+            let tiers = Arc::clone(log.government().tiers());
+            let list = async |(id, tier, _): (TierId, &Tier, _)| {
+                let listed = async { self.pieces.shelf(tier)?.beats().await };
+                let listed = limited(async { listed.await.map(drop).map_err(|of| of.to_string()) });
+                (id, tier.name.clone(), listed.await.err())
+            };
+            let buckets =
+                Vec::from_iter(tiers.iter().filter(|(_, tier, _)| tier.code().is_none()).map(list));
+            let mut failures = Failures::new();
+            let found = join_all(buckets).await;
+            gauges.drain(..).for_each(|gauge| gauge.set(0.0));
+            for (id, name, why) in found {
+                let gauge = gauge!("ministry_node_tier_unreachable", "tier" => name);
+                gauge.set(u8::from(why.is_some()));
+                gauges.push(gauge);
+                failures.extend(why.map(|why| (id, why)));
+            }
+            let pause = if failures.is_empty() { REFRESH_AFTER } else { REFRESH_AFTER / 10 };
+            self.last.send_replace(Some((Instant::now(), failures)));
+            let _or_it_is_due = timeout(pause, self.wanted.notified()).await;
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Calls the holders of fragments. Calls to this node do not use the network.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use ministry_transport::{Peers, Service, Target};
+use ministry_types::NodeId;
+use ministry_types::cold::{Fragment, SegmentId};
+use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
+use ministry_types::government::{ClusterMap, NodeCondition};
+use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_wire::fragments::{FragmentError, FragmentsClient, PART_BYTES_MAX};
+use tarpc::client::RpcError;
+use tarpc::context::Context;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+
+use super::local::LocalFragments;
+use crate::cold::{Candidate, FRAGMENT_BLOCK_BYTES, Holders, ShelfCall, ShelfError};
+
+/// Time limit of a call that syncs.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which the room of the nodes is remembered.
+const ROOMS_KEPT_FOR: Duration = Duration::from_secs(1);
+/// The whole blocks that fit into a message.
+const PART_BYTES: u64 = PART_BYTES_MAX / FRAGMENT_BLOCK_BYTES * FRAGMENT_BLOCK_BYTES;
+
+/// See the module.
+pub(super) struct NodeHolders {
+    me: NodeId,
+    peers: Peers,
+    map: watch::Receiver<Arc<ClusterMap>>,
+    local: LocalFragments,
+    candidates: Mutex<Option<(Instant, Vec<Candidate>)>>,
+}
+
+/// Returns the offset and length of each message for these bytes.
+fn parts(bytes: Range<u64>) -> impl Iterator<Item = (u64, u64)> {
+    let end = bytes.end;
+    bytes.step_by(PART_BYTES as usize).map(move |start| (start, PART_BYTES.min(end - start)))
+}
+
+impl NodeHolders {
+    pub fn new(
+        me: NodeId,
+        peers: Peers,
+        map: watch::Receiver<Arc<ClusterMap>>,
+        local: LocalFragments,
+    ) -> NodeHolders {
+        NodeHolders { me, peers, map, local, candidates: Mutex::default() }
+    }
+
+    /// Makes one of two equal calls. Nobody waits for a node that is known to be down.
+    async fn call<T, F: Future<Output = Result<Result<T, FragmentError>, RpcError>>>(
+        &self,
+        (to, limit): (NodeId, Duration),
+        here: impl Future<Output = Result<T, FragmentError>>,
+        there: impl FnOnce(FragmentsClient, Context) -> F,
+    ) -> Result<T, ShelfError> {
+        let unavailable =
+            |why: &str| ShelfError::Unavailable(format!("node {}: {why}", to.short()));
+        let known = self.map.borrow().nodes.get(&to).map(|of| (of.condition, of.profile.address));
+        let answer = match known {
+            _ if to == self.me => {
+                timeout(limit, here).await.map_err(|_| unavailable("its disk is slow"))?
+            }
+            Some((NodeCondition::Alive, address)) => {
+                let (target, service) = (Target::node(to, address), Service::Fragments);
+                let asked =
+                    self.peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, service, limit, there);
+                asked.await.map_err(|_| unavailable("it does not answer"))?
+            }
+            Some((NodeCondition::Down, _)) => return Err(unavailable("it is down")),
+            Some((NodeCondition::Revoked, _)) | None => return Err(ShelfError::Missing),
+        };
+        answer.map_err(|error| match error {
+            FragmentError::Missing => ShelfError::Missing,
+            FragmentError::Unavailable(why) => unavailable(&why),
+        })
+    }
+
+    async fn candidate(&self, node: NodeId, domain: String) -> Option<Candidate> {
+        let there = |holder: FragmentsClient, context| async move { holder.room(context).await };
+        let room = self.call((node, ATTEMPT_TIMEOUT), self.local.free_bytes(), there).await.ok()?;
+        Some(Candidate { node, domain, room })
+    }
+}
+
+impl Holders for NodeHolders {
+    fn put(&self, id: SegmentId, fragment: Fragment, bytes: Bytes) -> ShelfCall<'_, ()> {
+        let (name, size) = ((id, fragment.serial), bytes.len() as u64);
+        Box::pin(async move {
+            for (at, length) in parts(0..size) {
+                let (part, is_last) =
+                    (bytes.slice(at as usize..(at + length) as usize), at + length == size);
+                let here = self.local.write_part(name, at, part.clone(), is_last);
+                let there = |holder: FragmentsClient, context| async move {
+                    holder.write(context, name, at, part, is_last).await
+                };
+                self.call((fragment.holder, SYNC_TIMEOUT), here, there).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn get(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
+        let name = (id, fragment.serial);
+        Box::pin(async move {
+            let mut found = Vec::new();
+            for (at, length) in parts(bytes) {
+                let there = |holder: FragmentsClient, context| async move {
+                    holder.read(context, name, at, length).await
+                };
+                let here = self.local.read_part(name, at, length);
+                found.push(self.call((fragment.holder, ATTEMPT_TIMEOUT), here, there).await?);
+            }
+            Ok(if found.len() == 1 { found.remove(0) } else { found.concat().into() })
+        })
+    }
+
+    fn verify(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, ()> {
+        let name = (id, fragment.serial);
+        Box::pin(async move {
+            for (at, length) in parts(bytes) {
+                let there = |holder: FragmentsClient, context| async move {
+                    holder.verify(context, name, at, length).await
+                };
+                let here = self.local.verify_part(name, at, length);
+                self.call((fragment.holder, ATTEMPT_TIMEOUT), here, there).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn delete(&self, id: SegmentId, fragment: Fragment) -> ShelfCall<'_, ()> {
+        let name = (id, fragment.serial);
+        let there = move |holder: FragmentsClient, context| async move {
+            holder.delete(context, name).await
+        };
+        Box::pin(async move {
+            match self.call((fragment.holder, SYNC_TIMEOUT), self.local.remove(name), there).await {
+                Err(ShelfError::Missing) => Ok(()),
+                deleted => deleted,
+            }
+        })
+    }
+
+    fn candidates(&self) -> BoxFuture<'_, Vec<Candidate>> {
+        Box::pin(async move {
+            let (mut known, map) = (self.candidates.lock().await, Arc::clone(&self.map.borrow()));
+            let takes = |node: &NodeId| map.nodes.get(node).is_some_and(|of| of.takes_fragments());
+            if known.as_ref().is_none_or(|(since, _)| since.elapsed() >= ROOMS_KEPT_FOR) {
+                let nodes = map.nodes.iter().filter(|(node, _)| takes(node));
+                let asked = nodes
+                    .map(|(node, of)| self.candidate(*node, of.profile.failure_domain.clone()));
+                let found = join_all(asked).await.into_iter().flatten().collect();
+                *known = Some((Instant::now(), found));
+            }
+            known.iter().flat_map(|(_, all)| all).filter(|of| takes(&of.node)).cloned().collect()
+        })
+    }
+
+    fn domain(&self, node: NodeId) -> Option<String> {
+        self.map.borrow().nodes.get(&node).map(|of| of.profile.failure_domain.clone())
+    }
+}

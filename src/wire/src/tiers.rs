@@ -1,0 +1,53 @@
+//! The state of cold data, for operators. Since wire version 33.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_types::NodeId;
+use ministry_types::government::{ClusterMap, NodeCondition};
+use ministry_types::tiers::{ColdCensus, Tier, TierId, Tiers};
+use serde::{Deserialize, Serialize};
+
+/// Time limit of a node's test of a bucket.
+pub const BUCKET_TEST_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The tiers, and what is in them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ColdStatus {
+    /// The tiers and the policies.
+    pub tiers: Arc<Tiers>,
+    /// The sum of all ministries. `None`: a minister has not answered, or has not counted yet.
+    pub census: Option<ColdCensus>,
+    /// Why nodes cannot use a tier.
+    pub failures: BTreeMap<TierId, BTreeMap<NodeId, String>>,
+}
+
+impl ColdStatus {
+    /// Says why cold data may become unreadable without a node.
+    pub fn why_needed(&self, map: &ClusterMap, node: NodeId) -> Option<String> {
+        let is_away = |other: &&NodeId| {
+            let is_alive =
+                map.nodes.get(other).is_some_and(|of| of.condition == NodeCondition::Alive);
+            **other == node || !is_alive
+        };
+        let why = |(id, tier, _): (TierId, &Tier, _)| {
+            let parity = usize::from(tier.code()?.parity);
+            let Some(census) = &self.census else {
+                return Some("a minister has not counted its fragments of cold data".to_owned());
+            };
+            let usage = census.tiers.get(&id).filter(|of| of.fragments.contains_key(&node))?;
+            (usage.fragments.keys().filter(is_away).count() > parity)
+                .then(|| format!("the tier {} would lack more than {parity} nodes", tier.name))
+        };
+        self.tiers.iter().find_map(why)
+    }
+
+    /// Returns the number of fragments that a node holds. `None`: that is not known.
+    pub fn fragments_at(&self, node: NodeId) -> Option<u64> {
+        match self.tiers.iter().any(|(_, tier, _)| tier.code().is_some()) {
+            true => self.census.as_ref().map(|census| census.fragments_at(node)),
+            false => Some(0),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Cold data in fragments on the nodes.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::PathBuf;
+
+use ministry_tests::tiers::{PATIENCE, QUICK, SEGMENT, cool_all, fragments, status, tier};
+use ministry_tests::{Cluster, Plan, tree, wait};
+
+use crate::tiers::{exercise, hot_bytes};
+
+/// Starts seven nodes, and cools one file with the code 4+2. Returns its bytes.
+fn start(plan: Plan, flags: &str, size: usize) -> (Cluster, Vec<u8>) {
+    let (cluster, bytes) = (Cluster::with(Plan { nodes: 7, ..plan }), tree::bytes(1, size));
+    fs::write(cluster.mount(0).join("file"), &bytes).unwrap();
+    File::open(cluster.mount(0).join("file")).unwrap().sync_all().unwrap();
+    tier(&cluster, &format!("create archive --code 4+2 {flags}")).ok();
+    cool_all(&cluster, "archive");
+    (cluster, bytes)
+}
+
+/// Reads the file past the caches of the mounts and of the masters.
+fn read_anew(cluster: &mut Cluster) -> Vec<u8> {
+    let running = Vec::from_iter((0..7).filter(|node| cluster.runs(*node)));
+    running.iter().for_each(|node| cluster.stop_node(*node));
+    running.iter().for_each(|node| cluster.start_node(*node));
+    let copy = cluster.scratch().join("copy");
+    let _absent_at_first = fs::remove_file(&copy);
+    cluster.ctl(&["--timeout", "60s", "get", ":/file"]).arg(&copy).within(PATIENCE).ok();
+    fs::read(copy).unwrap()
+}
+
+fn held_by(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+    fragments(cluster).into_iter().filter(|path| path.starts_with(cluster.data(node))).collect()
+}
+
+/// Returns a node with fragments that is no member of the ministry.
+fn holder(cluster: &Cluster) -> usize {
+    let members = cluster.members(1);
+    (0..7).find(|node| !members.contains(node) && !held_by(cluster, *node).is_empty()).unwrap()
+}
+
+#[test]
+fn a_large_file_takes_half_the_space_and_two_folders_may_lack_in_a_rescue() {
+    let (mut cluster, bytes) = start(Plan::default(), "--test-beat 1s", 40 << 20);
+    let stored: u64 =
+        fragments(&cluster).iter().map(|of| of.metadata().unwrap().blocks() * 512).sum();
+    let factor = (stored + hot_bytes(&cluster)) as f64 / bytes.len() as f64;
+    assert!((1.5..=1.55).contains(&factor), "{factor}");
+    assert!(read_anew(&mut cluster) == bytes);
+    cluster.kill_all(true);
+    [5, 6]
+        .iter()
+        .flat_map(|node| held_by(&cluster, *node))
+        .for_each(|of| fs::remove_file(of).unwrap());
+    let (folders, target) =
+        ((0..7).map(|node| cluster.data(node)), cluster.scratch().join("rescued"));
+    cluster.plain_ctl().args(["rescue", "--from"]).args(folders).arg("--to").arg(&target).ok();
+    assert!(fs::read(target.join("file")).unwrap() == bytes);
+}
+
+#[test]
+fn any_two_fragments_of_each_segment_can_be_lost_and_come_back_by_themselves() {
+    let pairs = Vec::from_iter((0..6).flat_map(|one| (0..one).map(move |other| [one, other])));
+    let (mut cluster, bytes) = start(Plan::default(), QUICK, pairs.len() * SEGMENT);
+    let before = fragments(&cluster);
+    assert_eq!(before.len(), 6 * pairs.len());
+    let lost = Vec::from_iter(
+        before.chunks(6).zip(&pairs).map(|(stripe, pair)| pair.map(|at| &stripe[at])),
+    );
+    for [absent, short] in &lost {
+        fs::remove_file(absent).unwrap();
+        File::options().write(true).open(short).unwrap().set_len(5000).unwrap();
+    }
+    assert!(read_anew(&mut cluster) == bytes);
+    wait::until_true(PATIENCE, "they are replaced", || {
+        let now = fragments(&cluster);
+        now.len() == before.len() && lost.iter().flatten().all(|old| !now.contains(old))
+    });
+    // Now the new ones must be right, and only a reading finds this damage.
+    for stripe in fragments(&cluster).chunks(6) {
+        for path in stripe.iter().filter(|path| before.contains(path)).take(2) {
+            File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
+        }
+    }
+    assert!(read_anew(&mut cluster) == bytes);
+    tier(&cluster, "check archive --read").ok();
+    let is_damaged =
+        |path: &PathBuf| fs::read(path).is_ok_and(|stored| stored[9..].starts_with(b"damage"));
+    wait::until_true(PATIENCE, "the damage is gone", || {
+        !fragments(&cluster).iter().any(is_damaged)
+    });
+    fs::remove_file(cluster.mount(0).join("file")).unwrap();
+    wait::until_true(PATIENCE, "the tier is empty", || fragments(&cluster).is_empty());
+}
+
+#[test]
+fn the_fragments_of_a_dead_node_are_rebuilt_and_its_old_ones_are_deleted() {
+    let plan = Plan { settings: &[("recovery.move_data_after", "5")], ..Plan::default() };
+    let (mut cluster, bytes) = start(plan, QUICK, 12 * SEGMENT);
+    let dead = holder(&cluster);
+    let count = held_by(&cluster, dead).len();
+    cluster.kill_node(dead);
+    wait::until_true(PATIENCE, "it is missed", || {
+        status(&cluster)["degraded_bytes"].as_u64() > Some(0)
+    });
+    wait::until_true(PATIENCE, "they are rebuilt", || status(&cluster)["degraded_bytes"] == 0);
+    assert_eq!(fragments(&cluster).len(), 6 * 12 + count);
+    assert!(read_anew(&mut cluster) == bytes);
+    cluster.start_node(dead);
+    wait::until_true(PATIENCE, "its old ones are deleted", || held_by(&cluster, dead).is_empty());
+}
+
+#[test]
+fn a_node_leaves_only_without_fragments() {
+    let (mut cluster, bytes) = start(Plan::default(), QUICK, 12 * SEGMENT);
+    let node = |verb: &str, node: usize| {
+        cluster.ctl(&["--timeout", "120s", "node", verb, cluster.id(node)]).within(PATIENCE)
+    };
+    let first = holder(&cluster);
+    node("drain", first).arg("--wait").ok();
+    wait::until_true(PATIENCE, "its fragments are deleted", || held_by(&cluster, first).is_empty());
+    node("remove", first).ok();
+    // Six nodes are left, and each has a fragment of each piece.
+    let second = holder(&cluster);
+    node("drain", second).ok();
+    let refused = node("remove", second).fails();
+    assert!(refused.err.contains("holds 12 fragments"), "{refused}");
+    cluster.kill_node(first);
+    assert!(read_anew(&mut cluster) == bytes);
+}
+
+#[test]
+fn fsx_git_and_sqlite_run_beside_the_coding() {
+    let cluster = Cluster::start();
+    tier(&cluster, &format!("create archive --code 3+2 {}", QUICK.replace("262144", "65536"))).ok();
+    exercise(&cluster, "archive");
+}

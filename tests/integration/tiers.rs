@@ -1,0 +1,356 @@
+//! Cold data in a bucket of a real S3 server.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use ministry_tests::bucket::{BUCKET, Bucket, ENDPOINT};
+use ministry_tests::sizes::size;
+use ministry_tests::tiers::{PATIENCE, QUICK, SEGMENT, cool_all, create_cloud, status, tier};
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
+
+use crate::{errno, exerciser};
+
+const PLAN: fn() -> Plan = || Plan { nodes: 3, ..Plan::default() };
+
+fn start() -> (Bucket, Cluster) {
+    let bucket = Bucket::start();
+    let cluster = bucket.cluster(PLAN());
+    create_cloud(&cluster, &bucket);
+    (bucket, cluster)
+}
+
+/// Returns the bytes that the replicas take.
+pub fn hot_bytes(cluster: &Cluster) -> u64 {
+    let data =
+        cluster.objects().into_iter().filter(|of| of.extension().is_some_and(|of| of == "data"));
+    data.filter_map(|path| path.metadata().ok()).map(|of| of.blocks() * 512).sum()
+}
+
+/// Writes files of one segment each, named by their numbers.
+fn write_files(top: &Path, count: u64) -> Vec<Vec<u8>> {
+    let write = |number: u64| {
+        let bytes = tree::bytes(number, SEGMENT);
+        fs::write(top.join(number.to_string()), &bytes).unwrap();
+        File::open(top.join(number.to_string())).unwrap().sync_all().unwrap();
+        bytes
+    };
+    (0..count).map(write).collect()
+}
+
+fn uncached(cluster: &mut Cluster) -> std::path::PathBuf {
+    let number = cluster.add_mount_with("cache=none");
+    cluster.mount(number).to_owned()
+}
+
+#[test]
+fn files_go_to_a_bucket_and_back_and_programs_see_no_change() {
+    let (bucket, mut cluster) = start();
+    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    fs::create_dir(top.join("kept")).unwrap();
+    tier(&cluster, "set :/kept hot").ok();
+    let text = b"a sentence that the bucket must not see. ".repeat(40_000);
+    for name in ["text", "kept/text"] {
+        fs::write(top.join(name), &text).unwrap();
+    }
+    let sparse = File::create_new(top.join("sparse")).unwrap();
+    sparse.write_all_at(&tree::bytes(1, 300_000), 70 << 20).unwrap();
+    drop(sparse);
+    cluster.ctl(&["sync"]).arg(&top).ok();
+    let look = || {
+        let stat = Program::script("stat -c '%n %s %b %y %z' text sparse").dir(&reader).ok();
+        (stat, tree::read(&reader))
+    };
+    let (before, hot) = (look(), hot_bytes(&cluster));
+    cool_all(&cluster, "cloud");
+    assert!(look() == before);
+    assert!(hot_bytes(&cluster) < hot / 2, "{} of {hot}", hot_bytes(&cluster));
+    let cold = |path: &str| cluster.json(&["where", path])["cold_bytes"]["cloud"].as_u64();
+    assert_eq!(
+        [":/text", ":/kept/text"].map(cold),
+        [Some(text.len().next_multiple_of(4096) as u64), None]
+    );
+    for key in bucket.list("/pieces/") {
+        assert!(
+            key.starts_with("a/b/") && !bucket.get(&key).windows(8).any(|of| of == b"sentence")
+        );
+    }
+    let all = status(&cluster)["cold_bytes"].as_u64().unwrap();
+    assert_eq!(cluster.json(&["status"])["contents"]["cold_bytes"], all);
+    assert!(cluster.page(0, "/").contains("<h2>Tiers</h2>"));
+    let gauge = r#"ministry_president_tier_bytes{tier="cloud",state="cold"}"#;
+    wait::until_true(PATIENCE, "the metric", || {
+        cluster.page(cluster.president(), "/metrics").contains(&format!("{gauge} {all}\n"))
+    });
+    assert!(tier(&cluster, "remove cloud").fails().err.contains("uses the tier"));
+
+    let settings = cluster.scratch().join("settings.toml");
+    fs::write(&settings, cluster.ctl(&["settings", "export"]).ok()).unwrap();
+    tier(&cluster, "set :/ hot --wait").ok();
+    assert!(look() == before && hot_bytes(&cluster) >= hot);
+    wait::until_true(PATIENCE, "the tier is empty", || {
+        tier(&cluster, "remove cloud").run().status.success()
+    });
+    assert_eq!(bucket.list("/pieces/"), [""; 0]);
+
+    cluster.ctl(&["settings", "apply"]).arg(&settings).ok();
+    assert_eq!(cluster.ctl(&["settings", "export"]).ok(), fs::read_to_string(&settings).unwrap());
+    tier(&cluster, "apply :/ --wait").ok();
+    assert!(status(&cluster)["cold_bytes"] == all && look() == before);
+}
+
+#[test]
+fn a_bucket_that_does_not_work_is_refused_with_its_cause_and_without_its_keys() {
+    let bucket = Bucket::start();
+    let cluster = bucket.cluster(Plan { settings: &[("log", "'debug'")], ..PLAN() });
+    bucket.grant("owner", "owner");
+    bucket.grant("reader", "reader");
+    bucket.grant("stranger", "stranger");
+    fs::write(
+        bucket.keys().join("wrong"),
+        "AWS_ACCESS_KEY_ID=owner-id\nAWS_SECRET_ACCESS_KEY=other-secret",
+    )
+    .unwrap();
+    fs::write(bucket.keys().join("half"), "AWS_ACCESS_KEY_ID=owner-id").unwrap();
+    let place = format!("--bucket s3://{BUCKET} --endpoint {ENDPOINT}");
+    let mut said = String::new();
+    for (words, cause) in [
+        (format!("create absent {place}"), "keys/absent cannot be used: No such file"),
+        (format!("create half {place}"), "lacks the line AWS_SECRET_ACCESS_KEY"),
+        (format!("create wrong {place}"), "the server refuses the keys"),
+        (format!("create stranger {place}"), "the server refuses the keys"),
+        (format!("create reader {place}"), "cannot write to it: the keys lack the right"),
+        (
+            format!("create owner --bucket s3://none --endpoint {ENDPOINT}"),
+            "the bucket does not exist",
+        ),
+        (
+            format!("create owner --bucket s3://{BUCKET} --endpoint http://127.0.0.1:9"),
+            "Connection refused",
+        ),
+        (
+            format!("create owner --bucket s3://{BUCKET} --endpoint http://127.0.0.1:99999"),
+            "no URL",
+        ),
+        (
+            format!(
+                "create owner --bucket s3://{BUCKET} --endpoint http://a:owner-secret@127.0.0.1"
+            ),
+            "without keys",
+        ),
+        (format!("create ../owner {place}"), "letters, digits"),
+        ("create archive --code 4+2".to_owned(), "needs 6 storage nodes"),
+        ("set :/ owner".to_owned(), "no tier has the name"),
+        ("set :/ hot".to_owned(), "there is no tier"),
+    ] {
+        let ended = tier(&cluster, &words).fails();
+        assert!(ended.err.contains(cause), "{words}: {ended}");
+        said += &ended.err;
+    }
+    assert!(status(&cluster).is_null() && bucket.list("").is_empty());
+
+    create_cloud(&cluster, &bucket);
+    bucket.grant("cloud", "stranger");
+    wait::until_true(PATIENCE, "doctor names the keys", || {
+        cluster.ctl(&["doctor"]).ok().contains("3 nodes cannot use the tier cloud")
+    });
+    for words in ["doctor", "events", "tier status", "--json tier status", "settings export"] {
+        said += &cluster.ctl(&[]).args(words.split(' ')).ok();
+    }
+    said.extend((0..3).flat_map(|node| {
+        [cluster.log_of(node), cluster.page(node, "/"), cluster.page(node, "/metrics")]
+    }));
+    for key in ["-secret", "owner-id", "stranger-id"] {
+        assert!(!said.contains(key), "{key}");
+    }
+    bucket.grant("cloud", "owner");
+    wait::until_true(PATIENCE, "new keys need no restart", || {
+        status(&cluster)["failures"] == serde_json::json!({})
+    });
+}
+
+#[test]
+fn a_missing_swapped_or_damaged_piece_gives_an_error_and_is_named() {
+    let (bucket, mut cluster) = start();
+    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let files = write_files(&top, 6);
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "check cloud --read").ok();
+    let keys = bucket.list("/pieces/");
+    let mut pieces = Vec::from_iter(keys.iter().map(|key| bucket.get(key)));
+    pieces.swap(0, 1);
+    pieces[2][1000] ^= 1;
+    pieces[3].truncate(100);
+    (0..4).for_each(|at| bucket.set(&keys[at], Some(&pieces[at])));
+    bucket.set(&keys[4], None);
+    let lost = |flags: &str| {
+        let ended = tier(&cluster, &format!("check cloud{flags}")).fails();
+        Vec::from_iter(ended.out.lines().map(|path| path[1..].parse::<usize>().unwrap()))
+    };
+    assert_eq!(lost("").len(), 2);
+    let lost = lost(" --read");
+    assert_eq!(lost.len(), 5);
+    for (number, bytes) in files.iter().enumerate() {
+        let read = fs::read(reader.join(number.to_string()));
+        match lost.contains(&number) {
+            true => assert_eq!(errno(read.map(drop)), libc::EIO),
+            false => assert!(read.unwrap() == *bytes),
+        }
+    }
+    assert!(cluster.ctl(&["doctor"]).ok().contains("in the tier cloud cannot be read"));
+    lost.iter().for_each(|number| fs::write(top.join(number.to_string()), "restored").unwrap());
+    wait::until_true(PATIENCE, "nothing is unreadable", || {
+        status(&cluster)["unreadable_bytes"] == 0
+    });
+}
+
+#[test]
+fn only_cold_bytes_wait_while_the_bucket_hangs_or_is_down() {
+    let (mut bucket, mut cluster) = start();
+    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let files = write_files(&top, 6);
+    cool_all(&cluster, "cloud");
+    for round in 0..2 {
+        bucket.gateway.signal(libc::SIGSTOP);
+        if round == 1 {
+            bucket.gateway.kill();
+        }
+        std::thread::scope(|scope| {
+            let path = reader.join(round.to_string());
+            let waiting = scope.spawn(|| fs::read(path));
+            let script = format!(
+                "head -c 3M /dev/urandom >../hot; cp ../hot hot; sync hot; cmp ../hot hot; ls -l; rm {}; cp hot {}; cmp ../hot {1}",
+                round + 2,
+                round + 4
+            );
+            Program::script(&script).dir(&top).ok();
+            cluster.ctl(&["snapshot", "create", ":/", &format!("round-{round}")]).ok();
+            assert!(!waiting.is_finished());
+            if round == 0 {
+                bucket.gateway.signal(libc::SIGCONT)
+            } else {
+                bucket.start_gateway()
+            }
+            assert!(waiting.join().unwrap().unwrap() == files[round]);
+        });
+    }
+}
+
+#[test]
+fn rescue_gives_cold_files_and_snapshots_from_stopped_nodes_and_the_bucket() {
+    let (bucket, mut cluster) = start();
+    let top = cluster.mount(0).to_owned();
+    fs::write(top.join("large"), tree::bytes(9, 5 * SEGMENT + 70_000)).unwrap();
+    write_files(&top, 2);
+    cool_all(&cluster, "cloud");
+    cluster.ctl(&["snapshot", "create", ":/", "then"]).ok();
+    let then = tree::read(&top);
+    let script = "echo new >0; truncate -s 300000 large; truncate -s 900000 large; echo new | dd of=1 conv=notrunc,fsync";
+    Program::script(script).dir(&top).ok();
+    cluster.ctl(&["sync"]).arg(&top).ok();
+    let now = tree::read(&top);
+    cluster.kill_all(true);
+    let rescue = |name: &str| {
+        let (folders, target) =
+            ([0, 1, 2].map(|node| cluster.data(node)), cluster.scratch().join(name));
+        (
+            cluster.plain_ctl().args(["rescue", "--from"]).args(folders).arg("--to").arg(&target),
+            target,
+        )
+    };
+    for (name, flags, expected) in [("now", &[][..], now), ("then", &["--snapshot", "then"], then)]
+    {
+        let (program, target) = rescue(name);
+        program.arg("--tier-keys").arg(bucket.keys()).args(flags).ok();
+        tree::compare(&expected, &tree::read(&target));
+    }
+    let ended = rescue("none").0.arg("--tier-keys").arg(cluster.scratch()).fails();
+    assert!(
+        ended.out.contains("/large: lacks 303104 bytes in the tier cloud: the keys"),
+        "{ended}"
+    );
+}
+
+#[test]
+fn the_beat_of_a_clone_stops_all_deletions_until_a_claim() {
+    let (bucket, cluster) = start();
+    write_files(cluster.mount(0), 2);
+    cool_all(&cluster, "cloud");
+    let own = bucket.list("/beats/").remove(0);
+    bucket.set(&format!("{}/{}", own.rsplit_once('/').unwrap().0, "7".repeat(32)), Some(b""));
+    wait::until_true(PATIENCE, "the pause", || status(&cluster)["paused"].is_string());
+    Program::script("rm 0 1").dir(cluster.mount(0)).ok();
+    wait::until_true(PATIENCE, "garbage", || status(&cluster)["garbage_bytes"] == 2 * SEGMENT);
+    std::thread::sleep(Duration::from_secs(5));
+    assert_eq!(bucket.list("/pieces/").len(), 2);
+    assert!(cluster.ctl(&["doctor"]).ok().contains("ministryctl tier claim cloud"));
+    tier(&cluster, "claim cloud").ok();
+    wait::until_true(PATIENCE, "the tier is empty", || bucket.list("/pieces/").is_empty());
+}
+
+#[test]
+fn young_files_cool_early_only_while_a_disk_is_short() {
+    let bucket = Bucket::start();
+    let cluster = bucket.cluster(Plan { disk_bytes: Some(1 << 30), ..PLAN() });
+    create_cloud(&cluster, &bucket);
+    write_files(cluster.mount(0), 2);
+    tier(&cluster, "set :/ cloud --early-when-full --wait").ok();
+    assert_eq!(status(&cluster)["cold_bytes"], 0);
+    let script = "fallocate -l $(($(df -B1 --output=avail . | tail -1) - (170 << 20))) ballast";
+    Program::script(script).dir(&cluster.data(1)).ok();
+    wait::until_true(PATIENCE, "they cool", || status(&cluster)["cold_bytes"] == 2 * SEGMENT);
+    fs::remove_file(cluster.data(1).join("ballast")).unwrap();
+    wait::until_true(PATIENCE, "the shortage ends", || {
+        cluster.json(&["tier", "status"])["shortage"] == false
+    });
+}
+
+/// Runs programs in rounds. Before each, their files are cold, and the cooling goes on beside them.
+pub fn exercise(cluster: &Cluster, name: &str) {
+    const SCRIPT: &str = r#"
+        mkdir -p work; cd work
+        [[ -d .git ]] || git init -q
+        head -c 400000 /dev/urandom >>grown
+        git add grown; git -c user.name=n -c user.email=n@example.com commit -qm more; git gc -q; git fsck --strict
+        sqlite3 ../base.db 'create table if not exists rows(id integer primary key, bytes);
+            insert into rows(bytes) select randomblob(3000) from generate_series(1, 200);
+            update rows set bytes = randomblob(3000) where id % 97 = 0;'
+        [[ $(sqlite3 ../base.db 'pragma integrity_check; select count(*) from rows') == "ok
+$((200 * ROUND))" ]]"#;
+    let (top, scratch, is_done) = (cluster.mount(0), cluster.scratch(), AtomicBool::new(false));
+    cool_all(cluster, name);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for seed in (1..).take_while(|seed| *seed < 3 || !is_done.load(Relaxed)) {
+                exerciser::exercise_with_pauses(top, &scratch, seed);
+            }
+        });
+        let rounds = scope.spawn(|| {
+            for round in 1..=size("MINISTRY_COLD_ROUNDS", 3, 40) {
+                Program::script(SCRIPT)
+                    .dir(top)
+                    .env("ROUND", round.to_string())
+                    .within(PATIENCE)
+                    .ok();
+                let is_cold = || cluster.json(&["where", ":/base.db"])["cold_bytes"][name].is_u64();
+                wait::until_true(PATIENCE, "the database cools", is_cold);
+            }
+        });
+        let ended = rounds.join();
+        is_done.store(true, Relaxed);
+        ended.unwrap();
+    });
+}
+
+#[test]
+fn fsx_git_and_sqlite_run_beside_the_cooling() {
+    let bucket = Bucket::start();
+    let cluster = bucket.cluster(PLAN());
+    bucket.grant("cloud", "owner");
+    let quick = QUICK.replace("262144", "65536");
+    tier(&cluster, &format!("create cloud --bucket s3://{BUCKET} --endpoint {ENDPOINT} {quick}"))
+        .ok();
+    exercise(&cluster, "cloud");
+}
