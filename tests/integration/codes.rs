@@ -96,7 +96,7 @@ fn any_two_fragments_of_each_segment_can_be_lost_and_come_back_by_themselves() {
 
 #[test]
 fn the_fragments_of_a_dead_node_are_rebuilt_and_its_old_ones_are_deleted() {
-    let plan = Plan { settings: &[("recovery.move_data_after", "5")], ..Plan::default() };
+    let plan = Plan { settings: &[("recovery.move_data_after", "20")], ..Plan::default() };
     let (mut cluster, bytes) = start(plan, QUICK, 12 * SEGMENT);
     let dead = holder(&cluster);
     let count = held_by(&cluster, dead).len();

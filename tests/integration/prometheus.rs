@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use ministry_telemetry::dashboards::{self, Dashboard};
 use ministry_tests::bucket::Bucket;
-use ministry_tests::tiers;
 use ministry_tests::cluster::binaries;
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::sizes::is_long;
+use ministry_tests::tiers;
 use ministry_tests::{Cluster, Plan, Program, sandbox, tree, wait};
 use serde_json::Value;
 

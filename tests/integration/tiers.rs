@@ -98,7 +98,9 @@ fn files_go_to_a_bucket_and_back_and_programs_see_no_change() {
     cluster.ctl(&["settings", "apply"]).arg(&settings).ok();
     assert_eq!(cluster.ctl(&["settings", "export"]).ok(), fs::read_to_string(&settings).unwrap());
     tier(&cluster, "apply :/ --wait").ok();
-    assert!(status(&cluster)["cold_bytes"] == all && look() == before);
+    // This tier has segments of the usual size.
+    assert_eq!([":/text", ":/sparse"].map(cold).map(|of| of.is_some()), [true, false]);
+    assert!(look() == before);
 }
 
 #[test]
@@ -319,12 +321,24 @@ pub fn exercise(cluster: &Cluster, name: &str) {
             update rows set bytes = randomblob(3000) where id % 97 = 0;'
         [[ $(sqlite3 ../base.db 'pragma integrity_check; select count(*) from rows') == "ok
 $((200 * ROUND))" ]]"#;
-    let (top, scratch, is_done) = (cluster.mount(0), cluster.scratch(), AtomicBool::new(false));
+    let (top, scratch, is_done) = (cluster.mount(0), &cluster.scratch(), AtomicBool::new(false));
     cool_all(cluster, name);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for seed in (1..).take_while(|seed| *seed < 3 || !is_done.load(Relaxed)) {
-                exerciser::exercise_with_pauses(top, &scratch, seed);
+            let mut has_cooled = false;
+            for seed in 1.. {
+                let path = format!(":/fsx-{seed}");
+                let fsx = scope.spawn(move || exerciser::exercise_with_pauses(top, scratch, seed));
+                while !fsx.is_finished() {
+                    let said = cluster.ctl(&["where", &path]).run().out;
+                    has_cooled |= said.contains("in the tier") && !fsx.is_finished();
+                    std::thread::sleep(Duration::from_millis(500));
+                }
+                fsx.join().unwrap();
+                assert!(has_cooled || seed < 20, "no file of fsx has cooled");
+                if has_cooled && is_done.load(Relaxed) {
+                    break;
+                }
             }
         });
         let rounds = scope.spawn(|| {

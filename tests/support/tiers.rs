@@ -37,7 +37,7 @@ pub fn cool_all(cluster: &Cluster, name: &str) {
 
 /// Returns the state of the only tier.
 pub fn status(cluster: &Cluster) -> Value {
-    cluster.json(&["tier", "status"])["tiers"][0].take()
+    cluster.json(&["tier", "status"])["tiers"][0].clone()
 }
 
 /// Returns the files of all fragments, in the order of their names.

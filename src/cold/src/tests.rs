@@ -225,5 +225,8 @@ async fn the_bytes_of_fragments_never_change() {
         assert_eq!(stored.len() as u64, stored_bytes(&coded.tier, &coded.segment));
         sums.push(stored.iter().fold(0, |sum, byte| mix(sum ^ u64::from(*byte))));
     }
-    assert_eq!(sums, [0, 0, 0, 0]);
+    assert_eq!(
+        sums,
+        [4341335329428740012, 12151526521770047965, 14400725263759001434, 12531667949561324528]
+    );
 }

@@ -22,8 +22,9 @@ pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings)
             let why =
                 if has_names { format!("; node {}: {why}", node.short()) } else { String::new() };
             let text = format!("{nodes} cannot use the tier {name}{why}");
-            let next =
-                format!("Check the bucket, the network, and the keys on each node. {RUNBOOKS}/tier-unreachable.md.");
+            let next = format!(
+                "Check the bucket, the network, and the keys on each node. {RUNBOOKS}/tier-unreachable.md."
+            );
             found.add(Urgency::Act, text, &next, Some("ministryctl tier status".to_owned()));
             let effect = format!("Reads and writes of cold bytes wait for the tier {name}.");
             found.has_effect((usage.pieces > 0).then_some(effect));
@@ -40,8 +41,9 @@ pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings)
         if usage.degraded_bytes > 0 {
             let text =
                 format!("{} in the tier {name} lack a fragment", bytes(usage.degraded_bytes));
-            let next =
-                format!("The fragments are rebuilt, if other nodes have room for them. {RUNBOOKS}/cold-data-damaged.md.");
+            let next = format!(
+                "The fragments are rebuilt, if other nodes have room for them. {RUNBOOKS}/cold-data-damaged.md."
+            );
             found.add(Urgency::Heals, text, &next, Some("ministryctl tier status".to_owned()));
         }
         if let Some(pause) = beats.pause() {
@@ -52,7 +54,12 @@ pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings)
                 Pause::Revival => "Claim it when you need nothing more from the lost nodes.",
             };
             let text = format!("the tier {name} is paused, because {pause}");
-            found.add(Urgency::Act, text, &format!("{next} {RUNBOOKS}/tier-paused.md."), command("claim"));
+            found.add(
+                Urgency::Act,
+                text,
+                &format!("{next} {RUNBOOKS}/tier-paused.md."),
+                command("claim"),
+            );
         }
         if usage.held_bytes > 0 {
             let text = format!(
