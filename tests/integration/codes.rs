@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 
 use ministry_tests::tiers::{PATIENCE, QUICK, SEGMENT, cool_all, fragments, status, tier};
-use ministry_tests::{Cluster, Plan, tree, wait};
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
 
 use crate::tiers::{exercise, hot_bytes};
 
@@ -127,6 +127,58 @@ fn a_node_leaves_only_without_fragments() {
     let refused = node("remove", second).fails();
     assert!(refused.err.contains("holds 12 fragments"), "{refused}");
     cluster.kill_node(first);
+    assert!(read_anew(&mut cluster) == bytes);
+}
+
+#[test]
+fn a_fragment_that_cannot_move_still_counts_in_its_domain() {
+    const DOMAINS: [&str; 7] = ["'a'", "'a'", "'a'", "'b'", "'b'", "'c'", "'c'"];
+    let mut cluster = Cluster::with(Plan { nodes: 7, ..Plan::default() });
+    cluster.kill_all(false);
+    (0..7).for_each(|node| cluster.set(node, "failure_domain", DOMAINS[node]));
+    cluster.start_all();
+    fs::write(cluster.mount(0).join("file"), tree::bytes(1, 24 * SEGMENT)).unwrap();
+    tier(&cluster, &format!("create archive --code 4+2 {QUICK}")).ok();
+    wait::until_true(PATIENCE, "all cool", || {
+        cool_all(&cluster, "archive");
+        status(&cluster)["cold_bytes"] == 24 * SEGMENT
+    });
+    for node in [3, 0] {
+        cluster.ctl(&["node", "drain", cluster.id(node)]).ok();
+    }
+    wait::until_true(PATIENCE, "one is empty", || held_by(&cluster, 0).is_empty());
+    assert_eq!([1, 2, 3].map(|node| held_by(&cluster, node).len()), [24; 3]);
+}
+
+#[test]
+fn a_node_with_a_new_identity_deletes_its_old_fragments_with_its_damaged_stores() {
+    let (mut cluster, bytes) = start(Plan::default(), QUICK, 12 * SEGMENT);
+    let node = holder(&cluster);
+    let (data, before) = (cluster.data(node), held_by(&cluster, node));
+    cluster.stop_node(node);
+    Program::script("for file in state/MANIFEST-*; do echo damage 1<>$file; done").dir(&data).ok();
+    cluster.start_node(node);
+    wait::until_true(PATIENCE, "they are rebuilt", || {
+        before.iter().all(|old| !old.exists()) && fragments(&cluster).len() == 6 * 12
+    });
+    assert!(data.join("chunks/damaged/fragments").exists() && read_anew(&mut cluster) == bytes);
+    fs::remove_dir_all(data.join("damaged")).unwrap();
+    wait::until_true(PATIENCE, "the old ones are gone", || !data.join("chunks/damaged").exists());
+}
+
+#[test]
+fn the_old_fragments_of_a_new_identity_save_a_piece_that_lacks_two_others() {
+    let (mut cluster, bytes) = start(Plan::default(), "--test-segment-bytes 262144", SEGMENT);
+    let node = holder(&cluster);
+    let (data, own) = (cluster.data(node), held_by(&cluster, node));
+    // No quick check finds this.
+    for path in fragments(&cluster).iter().filter(|path| !own.contains(path)).take(2) {
+        File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
+    }
+    cluster.stop_node(node);
+    Program::script("for file in state/MANIFEST-*; do echo damage 1<>$file; done").dir(&data).ok();
+    cluster.start_node(node);
+    wait::until_true(PATIENCE, "it has joined again", || !own[0].exists());
     assert!(read_anew(&mut cluster) == bytes);
 }
 

@@ -209,12 +209,57 @@ fn a_missing_swapped_or_damaged_piece_gives_an_error_and_is_named() {
 }
 
 #[test]
+fn waiting_for_another_tier_ends_when_all_is_there() {
+    let (bucket, cluster) = start();
+    bucket.grant("other", "owner");
+    tier(&cluster, &format!("create other --bucket s3://{BUCKET} --endpoint {ENDPOINT} {QUICK}"))
+        .ok();
+    write_files(cluster.mount(0), 3);
+    for name in ["cloud", "other", "cloud", "other"] {
+        cool_all(&cluster, name);
+        assert_eq!(
+            cluster.json(&["where", ":/2"])["cold_bytes"],
+            serde_json::json!({ name: SEGMENT })
+        );
+    }
+}
+
+#[test]
+fn the_other_segments_of_a_file_with_a_lost_piece_come_back() {
+    let (bucket, cluster) = start();
+    let file = File::create_new(cluster.mount(0).join("file")).unwrap();
+    file.write_all_at(&tree::bytes(1, SEGMENT), 0).and_then(|()| file.sync_all()).unwrap();
+    cool_all(&cluster, "cloud");
+    bucket.set(&bucket.list("/pieces/")[0], None);
+    file.write_all_at(&tree::bytes(2, 3 * SEGMENT), SEGMENT as u64).unwrap();
+    drop(file);
+    wait::until_true(PATIENCE, "all cool", || status(&cluster)["cold_bytes"] == 4 * SEGMENT);
+    tier(&cluster, "set :/ hot").ok();
+    wait::until_true(PATIENCE, "three come back", || status(&cluster)["cold_bytes"] == SEGMENT);
+}
+
+#[test]
+fn a_bucket_that_can_be_listed_and_refuses_other_requests_is_reported() {
+    let (bucket, cluster) = start();
+    write_files(cluster.mount(0), 1);
+    cool_all(&cluster, "cloud");
+    // This user owns no object.
+    bucket.grant("cloud", "reader");
+    std::thread::sleep(Duration::from_millis(1500));
+    tier(&cluster, "check cloud").fails();
+    wait::until_true(PATIENCE, "doctor names the cause", || {
+        cluster.ctl(&["doctor"]).ok().contains("the keys lack the right")
+    });
+    assert!((0..3).any(|node| cluster.log_of(node).contains("cannot read a piece")));
+}
+
+#[test]
 fn only_cold_bytes_wait_while_the_bucket_hangs_or_is_down() {
     let (mut bucket, mut cluster) = start();
     let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
     let files = write_files(&top, 6);
     cool_all(&cluster, "cloud");
-    for round in 0..2 {
+    for (round, bytes) in files.iter().enumerate().take(2) {
         bucket.gateway.signal(libc::SIGSTOP);
         if round == 1 {
             bucket.gateway.kill();
@@ -235,7 +280,7 @@ fn only_cold_bytes_wait_while_the_bucket_hangs_or_is_down() {
             } else {
                 bucket.start_gateway()
             }
-            assert!(waiting.join().unwrap().unwrap() == files[round]);
+            assert!(waiting.join().unwrap().unwrap() == *bytes);
         });
     }
 }

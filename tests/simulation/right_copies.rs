@@ -84,7 +84,7 @@ impl RightCopies {
     }
 
     fn check(&self, inode: InodeId, bytes: Range<u64>, cause: impl fmt::Display) {
-        let State { disks, promises } = &mut *self.0.lock();
+        let State { disks, promises, .. } = &mut *self.0.lock();
         let Some(promises) = promises.get_mut(&inode) else { return };
         let Some(object) = promises.first().map(|promise| promise.object) else { return };
         let live = open_all(disks, |_| vec![object]);

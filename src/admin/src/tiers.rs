@@ -194,6 +194,8 @@ pub async fn apply(access: &mut Access, top: VolumeId) -> Result<VolumeUsage, Fa
     let (table, progress) = (volumes::volumes(access).await?, access.options.progress("searching"));
     let (mut moved, mut returning) = ((None, Instant::now()), 0);
     let (mut before, mut request) = (access.status().await?, search(access).await?);
+    // A search passes over the bytes that have yet to come back from another tier, so a second one must agree.
+    let mut was_done = false;
     let mut left = "the ministers are searching".to_owned();
     while Instant::now() + 2 * LOOK_PAUSE < access.deadline() {
         sleep(LOOK_PAUSE).await;
@@ -207,8 +209,12 @@ pub async fn apply(access: &mut Access, top: VolumeId) -> Result<VolumeUsage, Fa
         progress.set(returning - usage.returning_bytes, returning, text);
         let (is_searched, rest) = (census.searched >= request, unfinished(&usage));
         let is_steady = layout(&before.map) == layout(&now.map) && now.migrations.is_empty();
-        if is_searched && is_steady && rest.is_none() {
-            return Ok(usage);
+        if is_searched {
+            let is_done = is_steady && rest.is_none();
+            if is_done && was_done {
+                return Ok(usage);
+            }
+            was_done = is_done;
         }
         let all = Some(census.tiers.values().map(|of| of.cold_bytes).sum::<u64>());
         if moved.0 != all || rest.is_none() {
@@ -218,6 +224,7 @@ pub async fn apply(access: &mut Access, top: VolumeId) -> Result<VolumeUsage, Fa
         let needs_operator =
             |of: &Obstacle| *of == Obstacle::Snapshot || (*of == Obstacle::Paused && is_paused);
         let is_final = is_searched
+            && !usage.waiting_bytes.is_empty()
             && usage.returning_bytes + usage.unreleased_bytes == 0
             && usage.waiting_bytes.keys().all(needs_operator);
         match rest {

@@ -16,8 +16,13 @@ use object_store::client::{
     HttpResponse, HttpService,
 };
 use rustls::{ClientConfig, RootCertStore};
+use tokio::time::timeout;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A slow reply goes on for as long as bytes arrive.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Shorter than the limit of the caller, so that it learns the cause.
+const PUT_TIMEOUT: Duration = Duration::from_mins(4);
 /// Shorter than the time after which servers close an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const REPLY_BYTES_MAX: usize = 2 * SEGMENT_BYTES as usize;
@@ -67,10 +72,15 @@ impl HttpService for Transport {
         // Each of our requests can be repeated.
         let failed =
             |why: Box<dyn Error + Send + Sync>| HttpError::new_boxed(HttpErrorKind::Request, why);
-        let reply = self.0.request(request).await.map_err(|error| failed(error.into()))?;
-        let (head, body) = reply.into_parts();
-        let body = Limited::new(body, REPLY_BYTES_MAX).collect().await.map_err(failed)?.to_bytes();
-        let body = if head.status.is_success() { body } else { code_of(&body).into() };
+        let late = |_| failed("it does not answer".into());
+        let limit = if request.method() == http::Method::PUT { PUT_TIMEOUT } else { SILENCE_MAX };
+        let reply = timeout(limit, self.0.request(request)).await.map_err(late)?;
+        let (head, stream) = reply.map_err(|error| failed(error.into()))?.into_parts();
+        let (mut stream, mut body) = (Limited::new(stream, REPLY_BYTES_MAX), Vec::new());
+        while let Some(frame) = timeout(SILENCE_MAX, stream.frame()).await.map_err(late)? {
+            body.extend_from_slice(&frame.map_err(failed)?.into_data().unwrap_or_default());
+        }
+        let body = if head.status.is_success() { body } else { code_of(&body).into_bytes() };
         Ok(http::Response::from_parts(head, body.into()))
     }
 }

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bytes::Bytes;
 use ministry_types::cold::SegmentId;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::tiers::Code;
@@ -44,6 +45,44 @@ pub(crate) fn decode(code: Code, shards: &mut BTreeMap<usize, Vec<u8>>) {
     let further = shards.range(data..).map(|(place, shard)| (place - data, shard));
     let restored = reed_solomon_simd::decode(data, parity, known, further);
     shards.extend(restored.expect("the caller has enough shards of one size"));
+}
+
+/// Returns these blocks of all data shards. `stored`: the name of each fragment, and what it has of them. The error is the largest
+/// number of intact copies that any block lacks.
+pub(crate) fn salvage(
+    code: Code,
+    stored: &[((SegmentId, u32), Bytes)],
+    blocks: Range<u64>,
+) -> Result<BTreeMap<usize, Vec<u8>>, usize> {
+    let part = |place: usize, run: &Range<u64>| {
+        let Range { start, end } =
+            stored_range(&(run.start - blocks.start..run.end - blocks.start));
+        stored[place].1.get(start as usize..end as usize).unwrap_or_default()
+    };
+    let intact = |number: u64| {
+        let block = number..number + 1;
+        let is_good = |place: &usize| {
+            is_intact(stored[*place].0, &stored_range(&block), part(*place, &block))
+        };
+        (number, Vec::from_iter((0..stored.len()).filter(is_good).take(code.data.into())))
+    };
+    let places = Vec::from_iter(blocks.clone().map(intact));
+    if let Some(lacking @ 1..) =
+        places.iter().map(|(_, of)| usize::from(code.data) - of.len()).max()
+    {
+        return Err(lacking);
+    }
+    let mut all = BTreeMap::<usize, Vec<u8>>::new();
+    for same in places.chunk_by(|one, other| one.1 == other.1) {
+        let run = same[0].0..same[0].0 + same.len() as u64;
+        let mut shards =
+            same[0].1.iter().map(|place| (*place, unframe(part(*place, &run)))).collect();
+        decode(code, &mut shards);
+        shards
+            .range(..usize::from(code.data))
+            .for_each(|(place, of)| all.entry(*place).or_default().extend(of));
+    }
+    Ok(all)
 }
 
 fn checksum((id, serial): (SegmentId, u32), number: u64, block: &[u8]) -> [u8; 4] {

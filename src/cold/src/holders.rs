@@ -19,6 +19,11 @@ pub trait Holders: Send + Sync {
     /// Returns these bytes of a fragment, as far as it has them.
     fn get(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes>;
 
+    /// As [`Holders::get`]. If the holder has left the cluster, it looks for the fragment at the other nodes.
+    fn search(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
+        self.get(id, fragment, bytes)
+    }
+
     /// Has the holder verify these blocks. A damaged fragment counts as missing.
     fn verify(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, ()>;
 

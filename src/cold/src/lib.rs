@@ -21,7 +21,7 @@ pub use coding::{FRAGMENT_BLOCK_BYTES, is_intact};
 pub use holders::{Candidate, Holders, NoHolders};
 pub use memory::MemoryShelf;
 pub use piece::{Forged, Piece, UNIT_BLOCKS, describe};
-pub use pieces::{Pieces, Verdict, stored_bytes};
+pub use pieces::{PIECE_TIMEOUT, Pieces, Verdict, stored_bytes};
 pub use shelf::{
     Compute, Entropy, Item, Shelf, ShelfCall, ShelfError, Shelves, in_place, no_shelves,
     system_entropy,

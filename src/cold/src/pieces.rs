@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
@@ -17,6 +18,9 @@ use crate::{
     Compute, Entropy, Holders, Item, NoHolders, Piece, Shelf, ShelfCall, ShelfError, Shelves,
     in_place, system_entropy,
 };
+
+/// Time limit for moving one piece. It is enough for half a megabit a second.
+pub const PIECE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The access of one node to all tiers. A call for a bucket can take any time, so its caller sets a limit.
 #[derive(Clone)]

@@ -12,7 +12,9 @@ use ministry_types::cold::{Fragment, Segment};
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::tiers::Code;
 
-use crate::coding::{decode, encode, frame, is_intact, shard_blocks, stored_range, unframe};
+use crate::coding::{
+    decode, encode, frame, is_intact, salvage, shard_blocks, stored_range, unframe,
+};
 use crate::piece::sealed_size;
 use crate::shelf::Compute;
 use crate::{Holders, ShelfError};
@@ -86,8 +88,14 @@ impl Striped<'_> {
     async fn read(&self, fragment: Fragment, blocks: Range<u64>) -> Result<Vec<u8>, ShelfError> {
         let (name, bytes) = ((self.segment.id, fragment.serial), stored_range(&blocks));
         let stored = self.holders.get(name.0, fragment, bytes.clone()).await?;
-        let open = move || is_intact(name, &bytes, &stored).then(|| unframe(&stored));
-        compute(self.threads, open).await?.ok_or(ShelfError::Missing)
+        let checked = bytes.clone();
+        let open = move || is_intact(name, &checked, &stored).then(|| unframe(&stored));
+        let shard = compute(self.threads, open).await?;
+        if shard.is_none() {
+            // The holder remembers what it finds, so the next check has the fragment replaced.
+            let _known_already = self.holders.verify(name.0, fragment, bytes).await;
+        }
+        shard.ok_or(ShelfError::Missing)
     }
 
     /// Returns bytes of the sealed piece. What a holder does not give is decoded from the others.
@@ -145,7 +153,12 @@ impl Striped<'_> {
             match reads.next().await {
                 Some((place, Ok(shard))) => _ = shards.insert(place, shard),
                 Some((place, Err(error))) => _ = failed.insert(place, error),
-                None => return Err(self.verdict(failed.into_values().collect())),
+                None if failed.values().any(|error| *error == ShelfError::Missing) => {
+                    return self.salvage(blocks).await;
+                }
+                None => {
+                    return Err(failed.pop_first().map_or(ShelfError::Missing, |(_, error)| error));
+                }
             }
         }
         drop(reads);
@@ -156,12 +169,22 @@ impl Striped<'_> {
         .await
     }
 
-    /// A piece is missing only if the holders that are away cannot make up for the lost fragments.
-    fn verdict(&self, mut errors: Vec<ShelfError>) -> ShelfError {
-        let count = errors.len();
-        errors.retain(|error| *error != ShelfError::Missing);
-        let is_lost = count - errors.len() > self.code.parity.into();
-        errors.pop().filter(|_| !is_lost).unwrap_or(ShelfError::Missing)
+    /// As [`Striped::decode`], block by block. Fragments that are damaged in different places still give everything.
+    async fn salvage(&self, blocks: Range<u64>) -> Result<BTreeMap<usize, Vec<u8>>, ShelfError> {
+        let (code, id, fragments) = (self.code, self.segment.id, &self.segment.stripe.fragments);
+        let reads = fragments.iter().map(|of| self.holders.search(id, *of, stored_range(&blocks)));
+        let (found, mut away) = (join_all(reads).await, Vec::new());
+        let mut stored = Vec::new();
+        for (fragment, result) in fragments.iter().zip(found) {
+            away.extend(result.clone().err().filter(|error| *error != ShelfError::Missing));
+            stored.push(((id, fragment.serial), result.unwrap_or_default()));
+        }
+        match compute(self.threads, move || salvage(code, &stored, blocks)).await? {
+            Ok(shards) => Ok(shards),
+            // The piece is missing only if the holders that are away cannot make up for that.
+            Err(lacking) if lacking <= away.len() => Err(away.remove(0)),
+            Err(_) => Err(ShelfError::Missing),
+        }
     }
 
     /// Asks each holder to verify its fragment, or only the last block of it.

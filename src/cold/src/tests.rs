@@ -175,6 +175,20 @@ async fn swapped_short_and_damaged_fragments_are_found_and_rebuilt() {
 }
 
 #[tokio::test]
+async fn a_piece_is_lost_only_if_the_same_block_is_damaged_in_too_many_fragments() {
+    let coded = Coded::new("4+2", 40, Nodes::default());
+    coded.put().await.unwrap();
+    let damage = |place: usize, block: usize| {
+        let mut all = coded.nodes.fragments.lock();
+        all.get_mut(&coded.segment.stripe.fragments[place]).unwrap()[block * 4100 + 9] ^= 1;
+    };
+    (0..6).for_each(|place| damage(place, 2 + place / 2));
+    coded.read().await.unwrap();
+    damage(5, 2);
+    assert_eq!(coded.read().await, Err(ShelfError::Missing));
+}
+
+#[tokio::test]
 async fn a_wrong_block_with_a_right_checksum_is_neither_read_nor_spread() {
     let coded = Coded::new("4+2", 16, Nodes::default());
     coded.put().await.unwrap();

@@ -369,7 +369,7 @@ metrics_table! {
     "ministry_node_tier_bytes_total" Counter Bytes Stable ["tier", "call"]
         "Bytes of pieces that those calls have moved, without parity.";
     "ministry_node_tier_unreachable" Gauge Count Stable ["tier"]
-        "1 if this node could not list the bucket of a tier. It tries every five minutes, and more often after a failure.";
+        "1 if the bucket of a tier fails the requests of this node. It tries every five minutes, and more often after a failure.";
     "ministry_node_link_passes_total" Counter Count Experimental []
         "Passes that this node has begun to update its folder 'files'.";
     "ministry_node_disk_available_bytes" Gauge Bytes Stable []

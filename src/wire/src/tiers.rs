@@ -37,6 +37,9 @@ impl ColdStatus {
                 return Some("a minister has not counted its fragments of cold data".to_owned());
             };
             let usage = census.tiers.get(&id).filter(|of| of.fragments.contains_key(&node))?;
+            if usage.damaged_bytes > 0 {
+                return Some(format!("the tier {} has damaged fragments", tier.name));
+            }
             (usage.fragments.keys().filter(is_away).count() > parity)
                 .then(|| format!("the tier {} would lack more than {parity} nodes", tier.name))
         };

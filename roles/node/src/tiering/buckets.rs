@@ -13,10 +13,11 @@ use ministry_types::cold::SegmentId;
 use ministry_types::tiers::{Tier, TierId};
 use ministry_wire::tiers::BUCKET_TEST_TIME_MAX;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::troubles::Troubles;
 use crate::cluster_log::ClusterLog;
-use crate::cold::{Item, Pieces, ShelfError};
+use crate::cold::{Entropy, Item, ShelfError, Shelves};
 
 /// Time after which it asks although nobody wants to know. Each request costs money.
 const REFRESH_AFTER: Duration = Duration::from_mins(5);
@@ -29,7 +30,9 @@ type Failures = BTreeMap<TierId, String>;
 
 /// See the module.
 pub(crate) struct Buckets {
-    pieces: Pieces,
+    shelves: Shelves,
+    entropy: Entropy,
+    troubles: Arc<Troubles>,
     wanted: Notify,
     last: watch::Sender<Option<(Instant, Failures)>>,
 }
@@ -40,18 +43,35 @@ async fn limited(call: impl Future<Output = Result<(), String>>) -> Result<(), S
 }
 
 impl Buckets {
-    pub fn new(pieces: Pieces) -> Buckets {
-        Buckets { pieces, wanted: Notify::new(), last: watch::Sender::default() }
+    pub fn new(shelves: Shelves, entropy: Entropy) -> Buckets {
+        let (troubles, wanted, last) = Default::default();
+        Buckets { shelves, entropy, troubles, wanted, last }
+    }
+
+    /// Returns shelves whose failures are reported too.
+    pub fn watch(&self, shelves: Shelves) -> Shelves {
+        self.troubles.watch(shelves)
+    }
+
+    /// Lists a bucket. After a failure of any request, it makes the whole test.
+    async fn look(&self, tier: &Tier) -> Result<(), String> {
+        if self.troubles.has(&tier.name) {
+            return self.test(tier).await.and_then(|()| self.troubles.passed(&tier.name));
+        }
+        limited(async {
+            (self.shelves)(tier)?.beats().await.map(drop).map_err(|of| of.to_string())
+        })
+        .await
     }
 
     /// Makes each kind of request that a tier needs, and leaves nothing behind if they work.
     pub async fn test(&self, tier: &Tier) -> Result<(), String> {
         let mut id = SegmentId([0; 16]);
-        (self.pieces.entropy)(&mut id.0);
+        (self.entropy)(&mut id.0);
         let cannot =
             |what: &'static str| move |error: ShelfError| format!("cannot {what}: {error}");
         limited(async {
-            let shelf = self.pieces.shelf(tier).map_err(cannot("use it"))?;
+            let shelf = (self.shelves)(tier)?;
             shelf.beats().await.map_err(cannot("list it"))?;
             shelf
                 .put(Item::Piece(id), Bytes::copy_from_slice(&id.0))
@@ -65,7 +85,7 @@ impl Buckets {
         .await
     }
 
-    /// Returns why this node cannot list buckets.
+    /// Returns why this node cannot use buckets.
     pub async fn failures(&self) -> Failures {
         let mut last = self.last.subscribe();
         if last.borrow().as_ref().is_none_or(|(at, _)| at.elapsed() >= KEPT_FOR) {
@@ -81,9 +101,7 @@ impl Buckets {
         loop {
             let tiers = Arc::clone(log.government().tiers());
             let list = async |(id, tier, _): (TierId, &Tier, _)| {
-                let listed = async { self.pieces.shelf(tier)?.beats().await };
-                let listed = limited(async { listed.await.map(drop).map_err(|of| of.to_string()) });
-                (id, tier.name.clone(), listed.await.err())
+                (id, tier.name.clone(), self.look(tier).await.err())
             };
             let buckets =
                 Vec::from_iter(tiers.iter().filter(|(_, tier, _)| tier.code().is_none()).map(list));
@@ -98,7 +116,11 @@ impl Buckets {
             }
             let pause = if failures.is_empty() { REFRESH_AFTER } else { REFRESH_AFTER / 10 };
             self.last.send_replace(Some((Instant::now(), failures)));
-            let _or_it_is_due = timeout(pause, self.wanted.notified()).await;
+            tokio::select! {
+                () = sleep(pause) => {}
+                () = self.wanted.notified() => {}
+                () = self.troubles.began.notified() => {}
+            }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Calls the holders of fragments. Calls to this node do not use the network.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use ministry_types::cold::{Fragment, SegmentId};
 use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
+use ministry_types::tiers::SEGMENT_BYTES;
 use ministry_wire::fragments::{FragmentError, FragmentsClient, PART_BYTES_MAX};
 use tarpc::client::RpcError;
 use tarpc::context::Context;
@@ -25,6 +27,8 @@ use crate::cold::{Candidate, FRAGMENT_BLOCK_BYTES, Holders, ShelfCall, ShelfErro
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the room of the nodes is remembered.
 const ROOMS_KEPT_FOR: Duration = Duration::from_secs(1);
+/// Time for which a node gets hardly any fragments after it has failed to store one.
+const AVOIDED_FOR: Duration = Duration::from_mins(10);
 /// The whole blocks that fit into a message.
 const PART_BYTES: u64 = PART_BYTES_MAX / FRAGMENT_BLOCK_BYTES * FRAGMENT_BLOCK_BYTES;
 
@@ -34,6 +38,8 @@ pub(super) struct NodeHolders {
     peers: Peers,
     map: watch::Receiver<Arc<ClusterMap>>,
     local: LocalFragments,
+    /// When each node has last failed to store a fragment.
+    failed: parking_lot::Mutex<BTreeMap<NodeId, Instant>>,
     candidates: Mutex<Option<(Instant, Vec<Candidate>)>>,
 }
 
@@ -50,7 +56,14 @@ impl NodeHolders {
         map: watch::Receiver<Arc<ClusterMap>>,
         local: LocalFragments,
     ) -> NodeHolders {
-        NodeHolders { me, peers, map, local, candidates: Mutex::default() }
+        NodeHolders {
+            me,
+            peers,
+            map,
+            local,
+            failed: Default::default(),
+            candidates: Mutex::default(),
+        }
     }
 
     /// Makes one of two equal calls. Nobody waits for a node that is known to be down.
@@ -85,6 +98,10 @@ impl NodeHolders {
     async fn candidate(&self, node: NodeId, domain: String) -> Option<Candidate> {
         let there = |holder: FragmentsClient, context| async move { holder.room(context).await };
         let room = self.call((node, ATTEMPT_TIMEOUT), self.local.free_bytes(), there).await.ok()?;
+        let mut failed = self.failed.lock();
+        failed.retain(|_, at| at.elapsed() < AVOIDED_FOR);
+        // It is still chosen where no other node fits.
+        let room = if failed.contains_key(&node) { room.min(SEGMENT_BYTES) } else { room };
         Some(Candidate { node, domain, room })
     }
 }
@@ -100,7 +117,10 @@ impl Holders for NodeHolders {
                 let there = |holder: FragmentsClient, context| async move {
                     holder.write(context, name, at, part, is_last).await
                 };
-                self.call((fragment.holder, SYNC_TIMEOUT), here, there).await?;
+                let written = self.call((fragment.holder, SYNC_TIMEOUT), here, there).await;
+                written.inspect_err(|_| {
+                    _ = self.failed.lock().insert(fragment.holder, Instant::now())
+                })?;
             }
             Ok(())
         })
@@ -118,6 +138,24 @@ impl Holders for NodeHolders {
                 found.push(self.call((fragment.holder, ATTEMPT_TIMEOUT), here, there).await?);
             }
             Ok(if found.len() == 1 { found.remove(0) } else { found.concat().into() })
+        })
+    }
+
+    /// A node that has joined again after damage keeps the fragments of its old identity for a while.
+    fn search(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
+        let map = Arc::clone(&self.map.borrow());
+        Box::pin(async move {
+            let mut found = self.get(id, fragment, bytes.clone()).await;
+            if map.nodes.get(&fragment.holder).is_none_or(|of| of.condition != NodeCondition::Alive)
+            {
+                let others =
+                    map.nodes.iter().filter(|(_, of)| of.condition == NodeCondition::Alive);
+                let asked = others.map(|(&holder, _)| {
+                    self.get(id, Fragment { holder, ..fragment }, bytes.clone())
+                });
+                found = join_all(asked).await.into_iter().find(Result::is_ok).unwrap_or(found);
+            }
+            found
         })
     }
 

@@ -1,11 +1,13 @@
 //! The fragments on this node's disk, for itself and for the other nodes.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_storage::FragmentStore;
 use ministry_wire::fragments::{FragmentError, FragmentName, Fragments, PART_BYTES_MAX};
+use parking_lot::Mutex;
 use tarpc::context::Context;
 use tokio::sync::Semaphore;
 
@@ -14,8 +16,10 @@ use crate::storekeeper::Threads;
 
 /// Calls of the disk at the same time, so that one that hangs takes few threads.
 const CALLS_AT_ONCE: usize = 8;
-/// The number of `EIO`, with which a disk reports a bad sector.
-const BAD_SECTOR: i32 = 5;
+/// The errors that concern the fragment itself and last: `EIO`, `EACCES`, `EBADMSG` and `EUCLEAN`.
+const LASTING_ERRORS: [i32; 4] = [5, 13, 74, 117];
+/// Damaged fragments that are remembered. The weekly check finds any further ones.
+const DAMAGED_MAX: usize = 4096;
 
 /// See the module.
 #[derive(Clone)]
@@ -23,12 +27,15 @@ pub(crate) struct LocalFragments {
     store: FragmentStore,
     threads: Threads,
     turns: Arc<Semaphore>,
+    /// They fail each check, also of their intact blocks.
+    damaged: Arc<Mutex<BTreeSet<FragmentName>>>,
 }
 
 fn unavailable(why: impl ToString) -> FragmentError {
     FragmentError::Unavailable(why.to_string())
 }
 
+/// What cannot be read is left out, so it counts as damaged.
 fn read(
     store: &FragmentStore,
     name: FragmentName,
@@ -36,14 +43,24 @@ fn read(
     length: u64,
 ) -> Result<Vec<u8>, FragmentError> {
     match store.read(name, offset, length.min(PART_BYTES_MAX) as usize) {
-        Err(error) if error.raw_os_error() == Some(BAD_SECTOR) => Err(FragmentError::Missing),
+        Err(error)
+            if error.raw_os_error().is_some_and(|number| LASTING_ERRORS.contains(&number)) =>
+        {
+            tracing::warn!(piece = %name.0, serial = name.1, %error, "a fragment of cold data cannot be read");
+            Ok(Vec::new())
+        }
         found => found.map_err(unavailable)?.ok_or(FragmentError::Missing),
     }
 }
 
 impl LocalFragments {
     pub fn new(store: FragmentStore, threads: Threads) -> LocalFragments {
-        LocalFragments { store, threads, turns: Arc::new(Semaphore::new(CALLS_AT_ONCE)) }
+        LocalFragments {
+            store,
+            threads,
+            turns: Arc::new(Semaphore::new(CALLS_AT_ONCE)),
+            damaged: Arc::default(),
+        }
     }
 
     async fn run<T: Send + 'static>(
@@ -91,10 +108,16 @@ impl LocalFragments {
         let verify = move |store: &FragmentStore| {
             Ok(is_intact(name, &bytes, &read(store, name, offset, length)?))
         };
-        self.run(verify).await??.then_some(()).ok_or(FragmentError::Missing)
+        let is_right = self.run(verify).await??;
+        let mut damaged = self.damaged.lock();
+        if !is_right && damaged.len() < DAMAGED_MAX && damaged.insert(name) {
+            tracing::warn!(piece = %name.0, serial = name.1, offset, "a fragment of cold data is damaged");
+        }
+        (is_right && !damaged.contains(&name)).then_some(()).ok_or(FragmentError::Missing)
     }
 
     pub async fn remove(&self, name: FragmentName) -> Result<(), FragmentError> {
+        self.damaged.lock().remove(&name);
         self.change(move |store| store.delete(name)).await
     }
 

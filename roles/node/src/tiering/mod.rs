@@ -3,6 +3,7 @@
 mod buckets;
 mod holders;
 mod local;
+mod troubles;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -34,13 +35,13 @@ impl Tiering {
         (shelves, entropy): (Shelves, Entropy),
     ) -> Tiering {
         let fragments = LocalFragments::new(store, threads);
+        let buckets = Arc::new(Buckets::new(Arc::clone(&shelves), Arc::clone(&entropy)));
         let pieces = Pieces {
-            shelves,
+            shelves: buckets.watch(shelves),
             holders: Arc::new(NodeHolders::new(log.me, peers, log.map(), fragments.clone())),
             entropy,
             threads: Arc::new(move |work| Box::pin(async move { _ = threads.call(work).await })),
         };
-        let buckets = Arc::new(Buckets::new(pieces.clone()));
         Tiering { pieces, fragments, buckets, saved_bytes: Arc::default() }
     }
 }

@@ -43,12 +43,13 @@ pub struct Report {
     pub missing: Vec<String>,
     /// One line for each store that has gone back, and each file with a replica that was passed over.
     pub differences: Vec<String>,
+    pub lacks_cold_bytes: bool,
 }
 
 impl Report {
     /// Prints the result.
     pub fn print(&self) {
-        let Report { directories, files, bytes, missing, differences } = self;
+        let Report { directories, files, bytes, missing, differences, .. } = self;
         differences.iter().chain(missing).for_each(|line| println!("{}", printable(line)));
         println!("rescued {files} files in {directories} directories, {} MiB", bytes >> 20);
     }
@@ -288,17 +289,16 @@ impl Writer<'_> {
                 machine.namespace().cold_chunk(machine.reader(), of.inode, start / CHUNK_BYTES)?
         {
             for segment in chunk.segments.iter().filter(|segment| segment.answers(sequence)) {
-                match self.cold.fetch(of.inode, segment) {
-                    Ok(blocks) => overlay(file, (of.size, sequence), segment, &blocks)
-                        .context("cannot write it")?,
-                    Err(why) => *missing.entry(why).or_default() += segment.allocated(sequence),
-                }
+                let units = self.cold.fetch(of.inode, segment);
+                overlay(file, (of.size, sequence), (segment, &units), &mut missing)
+                    .context("cannot write it")?;
                 all += segment.allocated(sequence);
                 self.show(all);
             }
             next = chunk.next;
         }
-        for (why, bytes) in missing.into_iter().filter(|(_, bytes)| *bytes > 0) {
+        for (why, bytes) in missing {
+            self.report.lacks_cold_bytes = true;
             self.report.missing.push(format!("/{}: lacks {bytes} bytes {why}", path.text()));
         }
         Ok(all)

@@ -25,14 +25,14 @@ pub struct QuietFile {
     pub ctime: Timestamp,
 }
 
-/// A segment without a record, in a file without a shadow.
+/// A segment that is in no tier, in a file without a shadow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HotSegment {
     /// Its first byte.
     pub start: u64,
     /// The file's truncate sequence.
     pub sequence: u64,
-    /// The file is marked, and storage has confirmed all its marks.
+    /// The file is marked, storage has confirmed all its marks, and no earlier record is left.
     pub is_ready: bool,
 }
 
@@ -109,16 +109,24 @@ impl Namespace {
             if records.hot_bytes(&file, chunk, read_value(key, value)?, tier)? == 0 {
                 return Ok(ControlFlow::Continue(()));
             }
-            let taken = records.cold_chunk(&file, chunk)?.segments;
+            let mut taken = records.cold_chunk(&file, chunk)?.segments;
+            let leaving = Vec::from_iter(taken.extract_if(.., |of| !of.is_in_tier()));
             let first = from.next_multiple_of(length).max(chunk * CHUNK_BYTES);
             let end = file.attributes.size.min((chunk + 1) * CHUNK_BYTES);
-            found = (first..end).step_by(length as usize).find(|start| {
-                taken.iter().all(|of| of.bytes.end <= *start || start + length <= of.bytes.start)
-            });
+            let is_beside = |all: &[Segment], start: u64| {
+                all.iter().all(|of| of.bytes.end <= start || start + length <= of.bytes.start)
+            };
+            let start =
+                (first..end).step_by(length as usize).find(|start| is_beside(&taken, *start));
+            found = start.map(|start| (start, is_beside(&leaving, start)));
             Ok(if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         let is_ready = is_marked(sequence) && history.confirmed == sequence;
-        Ok(found.map(|start| HotSegment { start, sequence, is_ready }))
+        Ok(found.map(|(start, is_free)| HotSegment {
+            start,
+            sequence,
+            is_ready: is_ready && is_free,
+        }))
     }
 
     /// Returns the bytes of a file that may be able to go to a tier.

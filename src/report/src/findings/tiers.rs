@@ -1,6 +1,6 @@
 //! The findings about cold data.
 
-use ministry_types::tiers::Pause;
+use ministry_types::tiers::{Obstacle, Pause};
 use ministry_wire::tiers::ColdStatus;
 
 use super::{Findings, Urgency};
@@ -10,6 +10,13 @@ const RUNBOOKS: &str = "See docs/operations/runbooks";
 
 /// `has_names`: the findings may name the paths of a node.
 pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings) {
+    let volumes = cold.census.iter().flat_map(|census| census.volumes.values());
+    if let size @ 1.. = volumes.filter_map(|of| of.waiting_bytes.get(&Obstacle::Unavailable)).sum()
+    {
+        let text = format!("{} could not move to their tier in the last search", bytes(size));
+        let next = "If no node is down and no disk is full, the logs of the nodes have the cause.";
+        found.add(Urgency::Notice, text, next, Some("ministryctl tier status".to_owned()));
+    }
     for (id, tier, beats) in cold.tiers.iter() {
         let name = &tier.name;
         let command = |verb: &str| Some(format!("ministryctl tier {verb} {name}"));
@@ -60,6 +67,13 @@ pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings)
                 &format!("{next} {RUNBOOKS}/tier-paused.md."),
                 command("claim"),
             );
+        }
+        if usage.unchecked_bytes > 0 {
+            let text = format!(
+                "the last check has got no answer about {} in the tier {name}",
+                bytes(usage.unchecked_bytes)
+            );
+            found.add(Urgency::Notice, text, "It is repeated within an hour.", command("check"));
         }
         if usage.held_bytes > 0 {
             let text = format!(

@@ -58,6 +58,8 @@ pub struct TierUsage {
     pub stored_bytes: u64,
     /// Bytes of pieces that lack a fragment, and can be read.
     pub degraded_bytes: u64,
+    /// The part of those with a damaged fragment, which has not been replaced.
+    pub damaged_bytes: u64,
     /// Bytes of pieces that lack too many fragments, or that the last check has found missing or damaged.
     pub unreadable_bytes: u64,
     /// Some of their files.
@@ -124,6 +126,7 @@ impl ColdCensus {
             sum.held_bytes += part.held_bytes;
             sum.stored_bytes += part.stored_bytes;
             sum.degraded_bytes += part.degraded_bytes;
+            sum.damaged_bytes += part.damaged_bytes;
             sum.unreadable_bytes += part.unreadable_bytes;
             sum.unchecked_bytes += part.unchecked_bytes;
             let room = LOST_FILES_MAX.saturating_sub(sum.unreadable_files.len());

@@ -124,6 +124,7 @@ fn add_record(census: &mut ColdCensus, map: &Routing, row: &SegmentRow, flaw: Op
         usage.unreadable_files.extend(has_room.then_some(row.inode));
     } else if flaw.is_some() || away > 0 {
         usage.degraded_bytes += size;
+        usage.damaged_bytes += flaw.map_or(0, |_| size);
     }
     if !segment.is_in_tier() {
         usage.snapshot_bytes += size;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ministry_cold::Verdict;
+use ministry_cold::{PIECE_TIMEOUT, ShelfError, Verdict};
 use ministry_namespace::SegmentRow;
 use ministry_types::cold::Stage;
 use ministry_types::routing::Routing;
@@ -26,7 +26,6 @@ const PAGE_RECORDS: usize = 64;
 const DAY: u64 = 24;
 /// Beats between two readings of each fragment, and between two looks for each object.
 const WEEK: u64 = 7 * DAY;
-const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 /// After so many failures in a row, a bucket is left alone until its next beat.
 const FAILURES_MAX: u32 = 3;
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
@@ -153,7 +152,7 @@ async fn check(minister: &Minister, tier: &Tier, task: &mut Task, row: &SegmentR
     let (pieces, piece) = (&minister.member.context.pieces, (row.inode, &row.segment));
     let mut verdict = None;
     while task.failures < FAILURES_MAX {
-        verdict = timeout(CHECK_TIMEOUT, pieces.check(tier, piece, task.reads))
+        verdict = timeout(PIECE_TIMEOUT, pieces.check(tier, piece, task.reads))
             .await
             .ok()
             .and_then(Result::ok);
@@ -180,7 +179,13 @@ async fn check(minister: &Minister, tier: &Tier, task: &mut Task, row: &SegmentR
                 Err(Unmended::Lost) => Some(true),
                 Err(Unmended::Failed(_)) => {
                     task.is_incomplete = true;
-                    Some(tier.code().is_some_and(|code| damaged.len() > code.parity.into()))
+                    let is_doubtful =
+                        tier.code().is_some_and(|code| damaged.len() > code.parity.into());
+                    let all = 0..row.segment.content.count();
+                    Some(
+                        is_doubtful
+                            && pieces.open(tier, piece, all).await == Err(ShelfError::Missing),
+                    )
                 }
             }
         }

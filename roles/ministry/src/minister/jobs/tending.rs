@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::minister::Minister;
 use crate::minister::services::cold::alive;
+use crate::minister::state::cleanup_pacing::CleanupFailure;
 use crate::runner::{Backoff, Failure, Job, Step, until};
 
 const PAGE_RECORDS: usize = 256;
@@ -47,13 +48,19 @@ impl Job for Tender<'_> {
             return self.failure.take().map_or(Ok(Step::Done), Err);
         };
         self.next = (last.inode, last.segment.bytes.end);
-        let mut failed = None;
+        let mut waits = None;
         for row in &page {
             // The next segment of the file would most likely wait as long.
-            if failed != Some(row.inode)
-                && let Err(failure) = self.tend(row).await
-            {
-                (failed, self.failure) = (Some(row.inode), Some(failure));
+            if waits == Some(row.inode) && row.volume.is_some() {
+                continue;
+            }
+            match self.tend(row).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    self.failure =
+                        Some(Failure(format!("a segment of file {} cannot be read", row.inode)))
+                }
+                Err(failure) => (waits, self.failure) = (Some(row.inode), Some(failure)),
             }
         }
         Ok(Step::Again(rest))
@@ -80,21 +87,24 @@ impl<'a> Tender<'a> {
         Tender { minister, changes, seen: Arc::default(), next: Default::default(), failure: None }
     }
 
+    /// Returns `false` if storage refuses the step for this segment alone, as when its piece is lost.
     async fn tend(
         &self,
         SegmentRow { inode, segment, volume }: &SegmentRow,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let (Minister { cold, reign, member, .. }, key) =
             (self.minister, (*inode, segment.bytes.start));
         let log = async |step| {
             cold.log(*inode, SegmentChange::of(segment, step))
                 .await
-                .map(drop)
+                .map(|_| true)
                 .map_err(Failure::from)
         };
-        let order = async |order| {
-            let failed = |_| Failure("storage or a tier refuses, or does not answer".to_owned());
-            cold.order(key, order).await.map_err(failed)
+        let order = async |order| match cold.order(key, order).await {
+            Err(CleanupFailure::Unavailable | CleanupFailure::Waiting) => {
+                Err(Failure("a disk is full, or storage or a tier does not answer".to_owned()))
+            }
+            ordered => Ok(ordered.is_ok()),
         };
         let is_misplaced = volume.is_some_and(|volume| {
             let map = member.context.map.borrow();
@@ -102,7 +112,7 @@ impl<'a> Tender<'a> {
         });
         let is_cooling = *cold.attempt.lock() == Some(key);
         match segment.stage {
-            _ if !reign.is_served(*inode)? => Ok(()),
+            _ if !reign.is_served(*inode)? => Ok(true),
             _ if volume.is_none() => log(SegmentStep::Drop).await,
             Stage::Copying if !is_cooling => log(SegmentStep::Abandon).await,
             Stage::Thawing { .. } => order(ColdOrder::Thaw(segment.id)).await,
@@ -113,7 +123,7 @@ impl<'a> Tender<'a> {
                     Err(Failure("a member of the ministry lacks the newest records".to_owned()))
                 }
             },
-            _ => self.minister.mending.tidy(*inode, segment).await,
+            _ => self.minister.mending.tidy(*inode, segment).await.map(|()| true),
         }
     }
 }

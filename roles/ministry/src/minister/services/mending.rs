@@ -77,14 +77,22 @@ impl Mending {
             return Ok(());
         };
         let (Some(code), mut shards) = (tier.code(), None) else { return Ok(()) };
+        let mut result = Ok(());
         for place in 0..segment.stripe.fragments.len() {
             let old = segment.stripe.fragments[place];
             if !damaged.contains(&old) && !leaves(&old) {
                 continue;
             }
-            let others = segment.stripe.fragments.iter().filter(|of| **of != old && !leaves(of));
-            let staying = Vec::from_iter(others.map(|of| of.holder));
-            let holder = context.pieces.place(&tier, &staying, 1).await.map_err(failed)?[0];
+            // Those that should leave count in their domains too, because they may find no other place.
+            let others = segment.stripe.fragments.iter().filter(|of| **of != old);
+            let others = Vec::from_iter(others.map(|of| of.holder));
+            let holder = match context.pieces.place(&tier, &others, 1).await {
+                Ok(chosen) => chosen[0],
+                Err(error) => {
+                    result = Err(failed(error));
+                    continue;
+                }
+            };
             let shards = match &shards {
                 Some(shards) => shards,
                 None => match context.pieces.rebuild((&tier, code), (inode, &segment)).await {
@@ -109,7 +117,7 @@ impl Mending {
             metrics::counter!("ministry_minister_replaced_fragments_total").increment(1);
             (segment.stripe.fragments[place], segment.stripe.next_serial) = (new, new.serial + 1);
         }
-        Ok(())
+        result
     }
 
     /// Ends a repair that has failed, and deletes the loose fragments whose holders answer.

@@ -2,10 +2,9 @@
 
 use std::fmt::Display;
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_cold::{Piece, describe};
+use ministry_cold::{PIECE_TIMEOUT, Piece, describe};
 use ministry_storage::chunk_store::{REGION_BYTES, is_zero};
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_types::cold::{
@@ -22,9 +21,6 @@ use crate::disk::proof::Proof;
 use crate::recovery::{agreement, destruction};
 use crate::replication::loans::confirm;
 
-/// Time limit for storing a piece. It is enough for half a megabit a second.
-const PUT_TIMEOUT: Duration = Duration::from_mins(5);
-
 /// Returns the bytes of a range by regions.
 pub(super) fn regions(bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = bytes.end;
@@ -39,7 +35,7 @@ impl Master {
         id: TierId,
         sequence: u64,
     ) -> Result<(), DataError> {
-        let _turn = self.cold.cooling.acquire().await;
+        let _turn = self.cold.cooling.take(id).await;
         let tier = self.tier(id)?;
         let bytes = start..start + tier.segment_bytes;
         self.check_whole()?;
@@ -130,7 +126,7 @@ impl Master {
         }
         let tier = self.tier(segment.tier)?;
         let put = self.cold.environment.pieces.put(&tier, &segment, sealed);
-        let put = self.call("the tier", PUT_TIMEOUT, put).await;
+        let put = self.call("the tier", PIECE_TIMEOUT, put).await;
         put.map_err(of_tier)?.map_err(|why| failure(&tier, why))?;
         if mutant!("piece-is-not-read-back") {
             return Ok(segment.content);

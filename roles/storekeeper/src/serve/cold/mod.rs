@@ -15,6 +15,7 @@ mod master;
 pub(super) mod reading;
 mod records;
 mod thawing;
+mod turns;
 mod units;
 
 use std::sync::Arc;
@@ -36,9 +37,10 @@ use crate::tasks::Tasks;
 use errands::{Errand, Errands};
 use master::Master;
 use records::Records;
+use turns::Turns;
 use units::Units;
 
-/// Segments that are cooled at the same time, and segments that are thawed. Each takes up to three times its size in memory.
+/// Segments of one tier that are cooled at the same time, and segments that are thawed. Each takes up to three times its size in memory.
 const COOLED_AT_ONCE: usize = 1;
 const THAWED_AT_ONCE: usize = 2;
 const FETCHED_AT_ONCE: usize = 16;
@@ -69,9 +71,9 @@ pub(super) struct ColdData {
     records: Records,
     errands: Errands,
     units: Units,
-    cooling: Semaphore,
-    thawing: Semaphore,
-    fetching: Semaphore,
+    cooling: Turns,
+    thawing: Turns,
+    fetching: Turns,
     waiting: Semaphore,
     saved: Arc<Saved>,
 }
@@ -92,9 +94,9 @@ impl ColdData {
             records: Records::default(),
             errands: Errands::default(),
             units: Units::default(),
-            cooling: Semaphore::new(COOLED_AT_ONCE),
-            thawing: Semaphore::new(THAWED_AT_ONCE),
-            fetching: Semaphore::new(FETCHED_AT_ONCE),
+            cooling: Turns::new(COOLED_AT_ONCE),
+            thawing: Turns::new(THAWED_AT_ONCE),
+            fetching: Turns::new(FETCHED_AT_ONCE),
             waiting: Semaphore::new(WAITING_MAX),
             saved,
         })
@@ -114,6 +116,8 @@ impl ColdData {
         let master = self.master(object, since);
         master.check_has(start)?;
         match master.begin(Errand::Order { start, order })?.ended(until).await {
+            // A minister goes on with the next segment only after a refusal.
+            Some(Err(DataError::NoSpace)) => Err(master::waiting("a disk is full")),
             Some(result) => result.map(|()| DataOutcome::Done),
             None => Ok(DataOutcome::Pending),
         }

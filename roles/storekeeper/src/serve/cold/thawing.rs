@@ -17,9 +17,13 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 impl Master {
     /// Retires a record. It also succeeds if the record has changed meanwhile, so the caller looks at it again.
     pub(super) async fn thaw(&self, start: u64, id: SegmentId) -> Result<(), DataError> {
-        let _turn = self.cold.thawing.acquire().await;
+        let tier = self.load(start / CHUNK_BYTES, 0).await?.get(id).map(|of| of.tier);
+        let Some(tier) = tier else { return Ok(()) };
+        let _turn = self.cold.thawing.take(tier).await;
         let chunk = self.load(start / CHUNK_BYTES, 0).await?;
         let Some(known) = chunk.get(id).filter(|of| of.is_in_tier()) else { return Ok(()) };
+        // A provider charges for each fetch.
+        self.replication().local.admit_thaw(self.object, known).await?;
         let Some(blocks) = self.fetch(known, 0..known.content.count()).await? else {
             return Ok(());
         };

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_cold::{Piece, ShelfError};
+use ministry_cold::{PIECE_TIMEOUT, Piece, ShelfError};
 use ministry_types::cold::{Fragment, Segment, SegmentId};
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
@@ -16,8 +15,6 @@ use parking_lot::Mutex;
 use super::master::{Master, waiting};
 
 const CACHED_BYTES_MAX: usize = 64 << 20;
-/// Time limit of a read from a tier.
-const TIER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A piece, and the number of one of its units.
 pub(super) type UnitId = (SegmentId, u64);
@@ -70,7 +67,7 @@ impl Master {
         let (tier, pieces) = (self.tier(segment.tier)?, &self.cold.environment.pieces);
         self.call(
             "the tier",
-            TIER_TIMEOUT,
+            PIECE_TIMEOUT,
             pieces.open(&tier, (self.object.inode, segment), blocks),
         )
         .await
@@ -119,9 +116,9 @@ impl Master {
         id: SegmentId,
         unit: u64,
     ) -> Result<(), DataError> {
-        let _turn = self.cold.fetching.acquire().await;
         let chunk = self.load(start / CHUNK_BYTES, 0).await?;
         let Some(segment) = chunk.get(id) else { return Ok(()) };
+        let _turn = self.cold.fetching.take(segment.tier).await;
         let blocks = Piece::of(self.object.inode, segment).unit(unit);
         if let Some(blocks) = self.fetch(segment, blocks).await? {
             self.cold.units.insert((id, unit), blocks);

@@ -72,13 +72,11 @@ async fn set_draining(access: &mut Access, node: NodeId, draining: bool) -> Resu
     change.await
 }
 
-/// Returns what a node still has. The fragments of a revoked one are lost, and are rebuilt without it.
+/// Returns what a node still has.
 async fn drained(access: &Access, status: &Status, node: NodeId) -> NodeDrainedOut {
     let mut out = report::drained(status, node);
-    if status.map.nodes.get(&node).is_some_and(|of| of.condition != NodeCondition::Revoked) {
-        out.fragments = tiers::look(access, status).await.ok().and_then(|of| of.fragments_at(node));
-        out.is_empty &= out.fragments == Some(0);
-    }
+    out.fragments = tiers::look(access, status).await.ok().and_then(|of| of.fragments_at(node));
+    out.is_empty &= out.fragments == Some(0);
     out
 }
 

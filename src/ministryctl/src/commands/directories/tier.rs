@@ -141,7 +141,10 @@ async fn check(global: &Global, name: &str, reads: bool) -> Result<(), Failure> 
     let problems = [
         (out.unreadable_bytes, "cannot be read"),
         (out.degraded_bytes, "lack a fragment"),
-        (out.unchecked_bytes, "were not checked, because the bucket or a node does not answer"),
+        (
+            out.unchecked_bytes,
+            "were not checked, because the bucket or a node fails: see 'ministryctl tier status'",
+        ),
     ];
     let problems = problems.iter().filter(|(size, _)| *size > 0);
     let problems = Vec::from_iter(problems.map(|(size, what)| format!("{} {what}", bytes(*size))));
