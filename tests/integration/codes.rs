@@ -183,6 +183,18 @@ fn the_old_fragments_of_a_new_identity_save_a_piece_that_lacks_two_others() {
 }
 
 #[test]
+fn a_revival_names_the_cold_data_that_it_loses() {
+    let (mut cluster, _) = start(Plan::default(), QUICK, 12 * SEGMENT);
+    let members = cluster.members(1);
+    let lost = [members[0], members[1], holder(&cluster)];
+    lost.iter().for_each(|node| cluster.kill_node(*node));
+    let revive = cluster.ctl(&["revive", "--yes"]).args(lost.map(|node| cluster.id(node)));
+    let ended = revive.within(PATIENCE).fails();
+    assert!(ended.out.contains("the tier archive: EVEN OLD FILES"), "{ended}");
+    assert!(ended.err.contains("of cold data cannot be read"), "{ended}");
+}
+
+#[test]
 fn fsx_git_and_sqlite_run_beside_the_coding() {
     let cluster = Cluster::start();
     tier(&cluster, &format!("create archive --code 3+2 {}", QUICK.replace("262144", "65536"))).ok();

@@ -225,6 +225,46 @@ fn waiting_for_another_tier_ends_when_all_is_there() {
 }
 
 #[test]
+fn a_tier_that_fails_keeps_no_other_from_cooling() {
+    let (bucket, cluster) = start();
+    bucket.grant("other", "owner");
+    tier(
+        &cluster,
+        &format!(
+            "create other --bucket s3://{BUCKET} --endpoint {ENDPOINT} --test-segment-bytes 262144"
+        ),
+    )
+    .ok();
+    let top = cluster.mount(0);
+    fs::create_dir(top.join("failing")).unwrap();
+    tier(&cluster, "set :/failing other --after 0s --wait").ok();
+    bucket.grant("other", "reader");
+    std::thread::sleep(Duration::from_millis(1500));
+    write_files(&top.join("failing"), 12);
+    write_files(top, 1);
+    tier(&cluster, "set :/ cloud --after 0s").ok();
+    wait::until_true(PATIENCE, "the last file cools", || status(&cluster)["cold_bytes"] == SEGMENT);
+    bucket.grant("other", "owner");
+    tier(&cluster, "apply :/failing --wait").ok();
+}
+
+#[test]
+fn a_policy_brings_back_only_what_fits_and_can_be_taken_back() {
+    let bucket = Bucket::start();
+    let cluster = bucket.cluster(Plan { disk_bytes: Some(1 << 30), ..PLAN() });
+    create_cloud(&cluster, &bucket);
+    write_files(cluster.mount(0), 12);
+    cool_all(&cluster, "cloud");
+    // The reserve of a disk is a tenth.
+    let script = "fallocate -l $(($(df -B1 --output=avail . | tail -1) - (150 << 20))) ballast";
+    Program::script(script).dir(&cluster.data(1)).ok();
+    let ended = cluster.ctl(&["--timeout", "4s", "tier", "set", ":/", "hot", "--wait"]).fails();
+    assert!(ended.err.contains("3.0 MiB have yet to come back"), "{ended}");
+    cool_all(&cluster, "cloud");
+    assert_eq!(hot_bytes(&cluster), 0);
+}
+
+#[test]
 fn the_other_segments_of_a_file_with_a_lost_piece_come_back() {
     let (bucket, cluster) = start();
     let file = File::create_new(cluster.mount(0).join("file")).unwrap();
@@ -250,7 +290,7 @@ fn a_bucket_that_can_be_listed_and_refuses_other_requests_is_reported() {
     wait::until_true(PATIENCE, "doctor names the cause", || {
         cluster.ctl(&["doctor"]).ok().contains("the keys lack the right")
     });
-    assert!((0..3).any(|node| cluster.log_of(node).contains("cannot read a piece")));
+    assert!((0..3).any(|node| cluster.log_of(node).contains("cannot read an object")));
 }
 
 #[test]

@@ -279,7 +279,7 @@ impl Node {
             balancer: Arc::clone(&status.balancer),
             volumes: Arc::clone(&status.volumes),
             snapshots: Arc::clone(&status.snapshots),
-            shelves: parts.shelves,
+            shelves: Arc::clone(&tiering.pieces.shelves),
             entropy: parts.entropy,
             saved_bytes: Arc::clone(&tiering.saved_bytes),
             founding: parts.founding,

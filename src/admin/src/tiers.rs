@@ -17,7 +17,7 @@ use ministry_types::tiers::{
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{Epoch, MinistryId};
 use ministry_wire::admin::{AdminClient, Status};
-use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, ColdStatus};
+use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, ColdStatus, check_pruning};
 use tokio::time::{Instant, sleep};
 
 use crate::access::Repeat;
@@ -145,9 +145,15 @@ pub async fn remove(access: &mut Access, id: TierId, dry_run: bool) -> Result<()
     Err(anyhow!(why).into())
 }
 
-/// Lets the held pieces of a tier be deleted.
-pub async fn prune(access: &mut Access, id: TierId) -> Result<(), Failure> {
-    ask(access, Some(&TierChange::Prune(id))).await.map(drop)
+/// Lets the held pieces of a tier be deleted, and returns their size. A dry run only finds out whether it may.
+pub async fn prune(access: &mut Access, id: TierId, dry_run: bool) -> Result<u64, Failure> {
+    let held = usage(access, id).await?.held_bytes;
+    if held > 0 && dry_run {
+        check_pruning(&access.status().await?.map).map_err(|why| anyhow!(why))?;
+    } else if held > 0 {
+        ask(access, Some(&TierChange::Prune(id))).await?;
+    }
+    Ok(held)
 }
 
 /// Ends the pause of a tier, and waits for the beat that shows it. Returns whether it was paused.

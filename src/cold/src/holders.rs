@@ -33,6 +33,11 @@ pub trait Holders: Send + Sync {
     /// Returns the nodes that take new fragments.
     fn candidates(&self) -> BoxFuture<'_, Vec<Candidate>>;
 
+    /// Returns the bytes that file data may still use at a node, if that is known.
+    fn room(&self, _node: NodeId) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(ready(None))
+    }
+
     /// Returns the failure domain of a node.
     fn domain(&self, node: NodeId) -> Option<String>;
 }

@@ -158,10 +158,17 @@ impl Pieces {
         blocks: Range<u64>,
     ) -> ShelfCall<'a, Bytes> {
         Box::pin(async move {
-            let bytes = sealed_size(blocks.start)..sealed_size(blocks.end);
-            let (sealed, segment) = (self.get(tier, segment, bytes).await?, segment.clone());
-            let open = move || Piece::of(inode, &segment).open(&blocks, &sealed);
-            compute(&self.threads, open).await?.map(Bytes::from).map_err(|_| ShelfError::Missing)
+            // Bytes can be damaged on their way.
+            for _ in 0..2 {
+                let bytes = sealed_size(blocks.start)..sealed_size(blocks.end);
+                let (sealed, segment, blocks) =
+                    (self.get(tier, segment, bytes).await?, segment.clone(), blocks.clone());
+                let open = move || Piece::of(inode, &segment).open(&blocks, &sealed);
+                if let Ok(opened) = compute(&self.threads, open).await? {
+                    return Ok(opened.into());
+                }
+            }
+            Err(ShelfError::Missing)
         })
     }
 

@@ -1,6 +1,7 @@
 //! Says what a revival may lose.
 
 use ministry_types::GroupId;
+use ministry_types::tiers::Tiers;
 use ministry_wire::admin::Status;
 use ministry_wire::revival::{Remains, RevivalPlan};
 
@@ -8,7 +9,7 @@ use crate::schema::{LostNodeOut, RevivalPlanOut, RevivedLogOut};
 use crate::text::{counted, printable, short, time};
 
 /// Describes a plan.
-pub fn plan(status: &Status, plan: &RevivalPlan) -> RevivalPlanOut {
+pub fn plan(status: &Status, tiers: &Tiers, plan: &RevivalPlan) -> RevivalPlanOut {
     let map = &status.map;
     let lost = plan.lost.iter().map(|node| LostNodeOut {
         node: node.to_string(),
@@ -28,7 +29,11 @@ pub fn plan(status: &Status, plan: &RevivalPlan) -> RevivalPlanOut {
         let logs = [one.source.group(), one.target.group(), GroupId::CLUSTER];
         logs.iter().any(|group| plan.logs.contains_key(group))
     });
+    let at_risk = tiers
+        .iter()
+        .filter(|(_, tier, _)| tier.code().is_some_and(|of| plan.lost.len() > of.parity.into()));
     RevivalPlanOut {
+        tiers_at_risk: at_risk.map(|(_, tier, _)| tier.name.clone()).collect(),
         lost_nodes: lost.collect(),
         logs: logs.collect(),
         groups_in_sync: groups(Remains::InSync),
@@ -57,6 +62,9 @@ pub fn page(plan: &RevivalPlanOut) -> String {
     ] {
         let count = counted(groups.len() as u64, "placement group", "placement groups");
         lines.extend((!groups.is_empty()).then(|| format!("  {count}: {loss}")));
+    }
+    for name in &plan.tiers_at_risk {
+        lines.push(format!("  the tier {name}: EVEN OLD FILES, where these nodes have more fragments than its code can lose"));
     }
     for (source, target) in &plan.migrations {
         lines.push(format!("  the migration from ministry {source} to {target}: its last batches, even of old files"));

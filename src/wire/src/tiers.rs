@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ministry_types::NodeId;
 use ministry_types::government::{ClusterMap, NodeCondition};
+use ministry_types::placement::PlacementGroup;
 use ministry_types::tiers::{ColdCensus, Tier, TierId, Tiers};
 use serde::{Deserialize, Serialize};
 
@@ -53,4 +54,15 @@ impl ColdStatus {
             false => Some(0),
         }
     }
+}
+
+/// Fails while held pieces may still be needed.
+pub fn check_pruning(map: &ClusterMap) -> Result<(), String> {
+    let refusal = "held pieces are kept while a member of a placement group is not in sync";
+    map.pgs
+        .groups
+        .iter()
+        .all(PlacementGroup::is_whole)
+        .then_some(())
+        .ok_or_else(|| refusal.to_owned())
 }

@@ -96,8 +96,7 @@ impl NodeHolders {
     }
 
     async fn candidate(&self, node: NodeId, domain: String) -> Option<Candidate> {
-        let there = |holder: FragmentsClient, context| async move { holder.room(context).await };
-        let room = self.call((node, ATTEMPT_TIMEOUT), self.local.free_bytes(), there).await.ok()?;
+        let room = self.room(node).await?;
         let mut failed = self.failed.lock();
         failed.retain(|_, at| at.elapsed() < AVOIDED_FOR);
         // It is still chosen where no other node fits.
@@ -198,6 +197,13 @@ impl Holders for NodeHolders {
                 *known = Some((Instant::now(), found));
             }
             known.iter().flat_map(|(_, all)| all).filter(|of| takes(&of.node)).cloned().collect()
+        })
+    }
+
+    fn room(&self, node: NodeId) -> BoxFuture<'_, Option<u64>> {
+        let there = |holder: FragmentsClient, context| async move { holder.room(context).await };
+        Box::pin(async move {
+            self.call((node, ATTEMPT_TIMEOUT), self.local.free_bytes(), there).await.ok()
         })
     }
 

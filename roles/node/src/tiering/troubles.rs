@@ -86,7 +86,7 @@ impl Watched {
         Box::pin(async move {
             let result = call.await;
             if let Err(ShelfError::Unavailable(why)) = &result {
-                self.troubles.note(&self.name, format!("cannot {verb} a piece: {why}"));
+                self.troubles.note(&self.name, format!("cannot {verb} an object: {why}"));
             }
             result
         })

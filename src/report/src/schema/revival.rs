@@ -11,6 +11,8 @@ pub struct RevivalOut {
     pub plan: Option<RevivalPlanOut>,
     /// Files whose newest truncate marks were lost. They are readable again, and may end with zeros.
     pub repaired: Vec<DamageOut>,
+    /// Bytes of cold data that have lost too many fragments. Absent without tiers, and in a dry run.
+    pub unreadable_cold_bytes: Option<u64>,
     /// The check afterwards. Absent in a dry run.
     pub check: Option<CheckOut>,
 }
@@ -28,6 +30,8 @@ pub struct RevivalPlanOut {
     pub groups_outdated: Vec<u32>,
     /// Those that begin empty.
     pub groups_lost: Vec<u32>,
+    /// The tiers whose codes survive fewer nodes than are lost.
+    pub tiers_at_risk: Vec<String>,
     /// The migrations under way between these ministries, as source and target.
     pub migrations: Vec<(u64, u64)>,
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::minister::Minister;
 use crate::minister::state::cleanup_pacing::CleanupFailure;
 use crate::minister::state::cold_findings::Waiting;
+use crate::minister::state::tier_pauses::TierPauses;
 use crate::runner::{Backoff, Failure, Job, Step, until};
 
 const PAGE_INODES: usize = 256;
@@ -42,21 +43,23 @@ pub(super) struct Cooler<'a> {
     halvings: u32,
     /// What this pass has had to leave.
     waiting: Waiting,
+    pauses: TierPauses,
 }
 
 /// How the attempt for a segment has ended.
 enum Attempt {
-    /// The next one begins at this offset.
-    Made(u64),
+    /// The next one begins at `end`. One with too little data is not stored.
+    Made {
+        end: u64,
+        is_stored: bool,
+    },
     /// The file has no further one, or is no longer due.
     NoneLeft,
     Hindered(Obstacle),
 }
 
 impl Job for Cooler<'_> {
-    /// Each failed attempt leaves a row of garbage.
-    const RETRY: Option<Backoff> =
-        Some(Backoff { first: Duration::from_secs(1), longest: Duration::from_mins(10) });
+    const RETRY: Option<Backoff> = Some(Backoff::fixed(PAUSE_MIN));
     const RESTS_FIRST: bool = true;
 
     async fn step(&mut self) -> Result<Step, Failure> {
@@ -66,7 +69,9 @@ impl Job for Cooler<'_> {
                 let (began, attempt) = (Instant::now(), self.cool_next(&map, file).await);
                 // The requests of clients have shared the disks meanwhile.
                 sleep(began.elapsed().min(PAUSE_MIN)).await;
-                if let Ok(Attempt::Made(end)) = attempt {
+                let tier = self.tier_of(&map, file).map(|(id, _)| id);
+                if let Ok(Attempt::Made { end, is_stored }) = attempt {
+                    tier.iter().filter(|_| is_stored).for_each(|id| self.pauses.succeeded(*id));
                     self.offset = end;
                     return Ok(Step::Done);
                 }
@@ -75,12 +80,9 @@ impl Job for Cooler<'_> {
                     Ok(Attempt::Hindered(obstacle)) => self.note(&map, file, *obstacle).await?,
                     Ok(_) => {}
                     Err(_) => {
-                        // After failures, a pass takes long to end.
+                        tier.iter()
+                            .for_each(|id| self.pauses.failed(*id, file.inode, Instant::now()));
                         self.note(&map, file, Obstacle::Unavailable).await?;
-                        self.minister
-                            .cold
-                            .findings
-                            .send_modify(|all| all.waiting = self.waiting.clone());
                     }
                 }
                 attempt.map(|_| Step::Again(Duration::ZERO))
@@ -109,19 +111,27 @@ impl Job for Cooler<'_> {
             if goes_lower { PAUSE_MIN } else { (wait / 4).clamp(PAUSE_MIN, PAUSE_MAX) }
         };
         let changed = until(maps.clone(), |map| outlook(&map.tiers) != outlook(&self.seen));
-        match wait.map(pause) {
+        let resumed = self.pauses.next_end(Instant::now());
+        let pause =
+            wait.map(pause).map(|pause| resumed.map_or(pause, |at| pause.min(at - Instant::now())));
+        match pause {
             Some(pause) => _ = timeout(pause, changed).await,
             None => changed.await,
         }
-        (self.seen, self.next) = (Arc::clone(&maps.borrow().tiers), Some(InodeId(0)));
+        let before = std::mem::replace(&mut self.seen, Arc::clone(&maps.borrow().tiers));
+        self.pauses.begin_pass(
+            before.requests().searches != self.seen.requests().searches,
+            resumed.is_none(),
+        );
+        self.next = Some(InodeId(0));
         self.halvings = if self.seen.is_short() { self.halvings.saturating_add(1) } else { 0 };
     }
 }
 
 impl<'a> Cooler<'a> {
     pub fn new(minister: &'a Minister) -> Self {
-        let (next, files, offset, seen, halvings, waiting) = Default::default();
-        Cooler { minister, next, files, offset, seen, halvings, waiting }
+        let (next, files, offset, seen, halvings, waiting, pauses) = Default::default();
+        Cooler { minister, next, files, offset, seen, halvings, waiting, pauses }
     }
 
     /// Returns the time at which a file must have been changed last, to have been quiet for so long.
@@ -150,7 +160,9 @@ impl<'a> Cooler<'a> {
         Ok(match shadows.here() {
             _ if !map.tiers.beats(id).is_some_and(Beats::allow_cooling) => Some(Obstacle::Paused),
             Some(shadows) if !shadows.is_empty() => Some(Obstacle::Snapshot),
-            Some(_) if reign.is_open() => (!cold.is_unused(inode)).then_some(Obstacle::Open),
+            Some(_) if reign.is_open() && self.pauses.admits(id, inode, Instant::now()) => {
+                (!cold.is_unused(inode)).then_some(Obstacle::Open)
+            }
             _ => Some(Obstacle::Unavailable),
         })
     }
@@ -251,14 +263,15 @@ impl<'a> Cooler<'a> {
         let chunk = reign
             .read_served(inode, |state| namespace.cold_chunk(state, inode, start / CHUNK_BYTES))?;
         let mut segments = chunk.here().flatten().into_iter().flat_map(|chunk| chunk.segments);
-        if let Some(new) =
-            segments.find(|of| of.bytes.start == start && matches!(of.stage, Stage::Cold { .. }))
+        let new =
+            segments.find(|of| of.bytes.start == start && matches!(of.stage, Stage::Cold { .. }));
+        if let Some(new) = &new
             && cold.is_stored_by_all().await
         {
             let _else_the_tending_repeats_it =
                 cold.order((inode, start), ColdOrder::Release(new.id)).await;
         }
-        Ok(Attempt::Made(start + tier.segment_bytes))
+        Ok(Attempt::Made { end: start + tier.segment_bytes, is_stored: new.is_some() })
     }
 }
 

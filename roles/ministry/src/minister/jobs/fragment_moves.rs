@@ -116,6 +116,7 @@ impl<'a> FragmentMover<'a> {
         self.down_since = down.map(|(node, _)| (*node, since(node))).collect();
         let staying = map.nodes.iter().filter(|(node, of)| {
             !of.draining
+                && of.profile.storage_weight > 0.0
                 && of.condition != NodeCondition::Revoked
                 && self.down_since.get(node).is_none_or(|since| since.elapsed() < patience)
         });

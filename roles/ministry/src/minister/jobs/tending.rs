@@ -101,9 +101,9 @@ impl<'a> Tender<'a> {
                 .map_err(Failure::from)
         };
         let order = async |order| match cold.order(key, order).await {
-            Err(CleanupFailure::Unavailable | CleanupFailure::Waiting) => {
-                Err(Failure("a disk is full, or storage or a tier does not answer".to_owned()))
-            }
+            Err(CleanupFailure::Unavailable | CleanupFailure::Waiting) => Err(Failure(
+                "a disk is short of space, or storage or a tier does not answer".to_owned(),
+            )),
             ordered => Ok(ordered.is_ok()),
         };
         let is_misplaced = volume.is_some_and(|volume| {

@@ -17,6 +17,7 @@ pub mod reclaim;
 pub mod referrals;
 pub mod sessions;
 pub mod tenures;
+pub mod tier_pauses;
 pub mod trash_shares;
 pub mod unlogged;
 pub mod writers;

@@ -11,7 +11,7 @@ use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::{BeatStep, Tier, TierChange, TierId, Tiers};
 use ministry_wire::admin::AdminError;
 use ministry_wire::node::NodeClient;
-use ministry_wire::tiers::BUCKET_TEST_TIME_MAX;
+use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, check_pruning};
 
 use super::{AdminService, refused};
 use crate::cold_status;
@@ -53,14 +53,7 @@ impl AdminService {
         match change {
             TierChange::Create(tier) => self.test_place(tier).await?,
             TierChange::Remove(id) => self.check_empty(*id).await?,
-            TierChange::Prune(_)
-                if !government.pgs().groups.iter().all(|group| group.is_whole()) =>
-            {
-                return Err(
-                    "held pieces are kept while a member of a placement group is not in sync"
-                        .to_owned(),
-                );
-            }
+            TierChange::Prune(_) => check_pruning(&self.log.map().borrow())?,
             _ => {}
         }
         Ok(true)

@@ -3,9 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ministry_storage::{ChunkError, ChunkStore};
+use ministry_storage::{ChunkError, ChunkStore, Usage};
 use ministry_types::ObjectId;
-use ministry_types::cold::Segment;
 use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{DataError, Extent};
 
@@ -34,13 +33,9 @@ impl Local {
         self.run(&self.work, Some(object.inode), change).await
     }
 
-    /// Fails if this disk lacks the room for a cold segment.
-    pub async fn admit_thaw(&self, object: ObjectId, segment: &Segment) -> Result<(), DataError> {
-        let present = self.allocated_in(object, vec![segment.bytes.clone()]).await?;
-        let usage = self.run(&self.work, Some(object.inode), ChunkStore::usage).await?;
-        let fits =
-            segment.allocated(u64::MAX).saturating_sub(present) <= usage.available_for_files();
-        fits.then_some(()).ok_or(DataError::NoSpace)
+    /// Returns the space of the disk.
+    pub async fn disk_usage(&self) -> Result<Usage, DataError> {
+        self.run(&self.work, None, ChunkStore::usage).await
     }
 
     /// Returns the bytes of the blocks with data in these segments.

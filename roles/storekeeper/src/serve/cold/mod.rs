@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use ministry_cold::Pieces;
 use ministry_roles_common::threads::Threads;
 use ministry_types::cold::{LedgerReply, LedgerRequest};
+use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::tiers::Tiers;
 use ministry_types::{Epoch, ObjectId};
 use ministry_wire::data::cold::ColdOrder;
@@ -115,11 +116,19 @@ impl ColdData {
     ) -> Result<DataOutcome, DataError> {
         let master = self.master(object, since);
         master.check_has(start)?;
-        match master.begin(Errand::Order { start, order })?.ended(until).await {
+        let obeyed = async {
+            if let ColdOrder::Thaw(id) = order
+                && let Some(segment) = master.load(start / CHUNK_BYTES, 0).await?.get(id)
+            {
+                master.check_room(segment, true).await?;
+            }
+            master.begin(Errand::Order { start, order })?.ended(until).await.transpose()
+        };
+        match obeyed.await {
+            Ok(ended) => Ok(ended.map_or(DataOutcome::Pending, |()| DataOutcome::Done)),
             // A minister goes on with the next segment only after a refusal.
-            Some(Err(DataError::NoSpace)) => Err(master::waiting("a disk is full")),
-            Some(result) => result.map(|()| DataOutcome::Done),
-            None => Ok(DataOutcome::Pending),
+            Err(DataError::NoSpace) => Err(master::waiting("a disk is short of space")),
+            Err(error) => Err(error),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Brings a segment back from its tier to all members.
 
+use futures::future::join_all;
 use ministry_types::cold::{Segment, SegmentChange, SegmentId, SegmentStep, Stage};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::mutant;
@@ -22,8 +23,7 @@ impl Master {
         let _turn = self.cold.thawing.take(tier).await;
         let chunk = self.load(start / CHUNK_BYTES, 0).await?;
         let Some(known) = chunk.get(id).filter(|of| of.is_in_tier()) else { return Ok(()) };
-        // A provider charges for each fetch.
-        self.replication().local.admit_thaw(self.object, known).await?;
+        self.check_room(known, false).await?;
         let Some(blocks) = self.fetch(known, 0..known.content.count()).await? else {
             return Ok(());
         };
@@ -59,6 +59,37 @@ impl Master {
         self.step(SegmentChange::of(&segment, SegmentStep::Thawed { round, is_held }))
             .await
             .map(drop)
+    }
+
+    /// Fails unless the members have room for a segment, because no thaw can be taken back. One that no program waits for
+    /// `is_modest`: it leaves them as much again as the reserve of a disk.
+    pub(super) async fn check_room(
+        &self,
+        segment: &Segment,
+        is_modest: bool,
+    ) -> Result<(), DataError> {
+        let (local, map) = (&self.replication().local, self.replication().view.map());
+        let (usage, present) = (
+            local.disk_usage().await?,
+            local.allocated_in(self.object, vec![segment.bytes.clone()]).await?,
+        );
+        let mut needed = segment.allocated(u64::MAX).saturating_sub(present);
+        let mut room = usage.available_for_files();
+        if segment.stage == (Stage::Cold { is_released: true }) {
+            let holders = &self.cold.environment.pieces.holders;
+            let slaves = map
+                .pgs
+                .get(self.pg())
+                .into_iter()
+                .flat_map(|group| group.in_sync.keys().filter(|node| **node != group.master));
+            room = join_all(Vec::from_iter(slaves.map(|node| holders.room(*node))))
+                .await
+                .into_iter()
+                .flatten()
+                .fold(room, u64::min);
+            needed += if is_modest { usage.reserve() } else { 0 };
+        }
+        (needed <= room).then_some(()).ok_or(DataError::NoSpace)
     }
 
     /// Writes the blocks of a piece, as far as the cuts have left them.

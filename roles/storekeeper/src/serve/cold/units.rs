@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_cold::{PIECE_TIMEOUT, Piece, ShelfError};
@@ -11,10 +12,12 @@ use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
 use ministry_types::tiers::{Tier, TierId};
 use ministry_wire::data::DataError;
 use parking_lot::Mutex;
+use tokio::time::sleep;
 
 use super::master::{Master, waiting};
 
 const CACHED_BYTES_MAX: usize = 64 << 20;
+const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
 /// A piece, and the number of one of its units.
 pub(super) type UnitId = (SegmentId, u64);
@@ -101,7 +104,11 @@ impl Master {
         match fetched {
             Ok(blocks) => Ok(Some(blocks)),
             Err(_) if !now?.is_some_and(is_same) => Ok(None),
-            Err(ShelfError::Unavailable(why)) => Err(unavailable(&self.tier(segment.tier)?, &why)),
+            Err(ShelfError::Unavailable(why)) => {
+                // The caller keeps its turn, so a tier that is overloaded gets few requests.
+                sleep(FAILURE_PAUSE).await;
+                Err(unavailable(&self.tier(segment.tier)?, &why))
+            }
             Err(ShelfError::Missing) => {
                 tracing::error!(inode = %self.object.inode, start, piece = %segment.id, "a piece of cold data is missing or damaged");
                 Err(DataError::Damaged { block: start / BLOCK_BYTES as u64 })

@@ -48,10 +48,7 @@ pub async fn run(global: &Global, command: &TierCommand) -> Result<(), Failure> 
         TierCommand::Prune(TierNameArgs { name, dry_run }) => {
             let access = &mut global.access()?;
             let (id, _) = tiers::find(access, name).await?;
-            let held = tiers::usage(access, id).await?.held_bytes;
-            if !dry_run && held > 0 {
-                tiers::prune(access, id).await?;
-            }
+            let held = tiers::prune(access, id, *dry_run).await?;
             let verb = if *dry_run { "would be" } else { "will be" };
             print(global, &json!({ "name": name, "bytes": held, "dry_run": dry_run }), |_| {
                 format!("{} {verb} deleted after the waiting time\n", bytes(held))

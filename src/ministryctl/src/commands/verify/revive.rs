@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_admin::access::Repeat;
-use ministry_admin::{Access, Failure, Kind, nodes};
+use ministry_admin::{Access, Failure, Kind, nodes, tiers};
 use ministry_report::schema::{DamageOut, RevivalOut, RevivalPlanOut};
-use ministry_report::text::printable;
+use ministry_report::text::{bytes, printable};
 use ministry_report::{revival, status};
 use ministry_telemetry::progress::Progress;
 use ministry_transport::Target;
@@ -55,7 +55,17 @@ pub async fn run(global: &Global, args: &ReviveArgs) -> Result<(), Failure> {
         Failure::text(failure.kind, format!("{failure}; 'ministryctl revive --resume' continues"))
     })?;
     print(global, &out, result)?;
-    out.check.as_ref().map_or(Ok(()), check::verdict)
+    out.check.as_ref().map_or(Ok(()), check::verdict)?;
+    match out.unreadable_cold_bytes {
+        Some(size @ 1..) => {
+            let text = format!(
+                "{} of cold data cannot be read: 'ministryctl tier check' names the files",
+                bytes(size)
+            );
+            Err(Failure::text(Kind::Failed, text))
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn plan(
@@ -71,7 +81,7 @@ async fn plan(
     });
     let plan = plan.await?;
     check_silent(access, &status.map, &plan.lost).await?;
-    let described = revival::plan(&status, &plan);
+    let described = revival::plan(&status, &tiers::look(access, &status).await?.tiers, &plan);
     Ok((plan, described))
 }
 
@@ -144,6 +154,14 @@ async fn repair(access: &mut Access, global: &Global, out: &mut RevivalOut) -> R
     }
     found.damage.truncate(LISTED);
     out.check = Some(if tried.is_empty() { found } else { check::whole(global, LISTED).await? });
+    access.renew();
+    let cold = tiers::status(access).await?;
+    if cold.tiers.iter().next().is_some() {
+        let census = cold.census.ok_or_else(|| {
+            Failure::text(Kind::Unknown, "a minister has not counted its cold data")
+        })?;
+        out.unreadable_cold_bytes = Some(census.tiers.values().map(|of| of.unreadable_bytes).sum());
+    }
     Ok(())
 }
 
@@ -187,6 +205,9 @@ fn result(out: &RevivalOut) -> String {
     let mut page =
         "The cluster serves again. 'ministryctl doctor' says whether it needs new nodes.\n\n"
             .to_owned();
+    if out.unreadable_cold_bytes.is_some() {
+        page += "The tiers are paused until 'ministryctl tier claim'.\n\n";
+    }
     if !out.repaired.is_empty() {
         page += "These files were changed in the lost time, and may end with zeros:\n";
         for DamageOut { path, inode, .. } in &out.repaired {
