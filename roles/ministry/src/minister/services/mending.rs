@@ -13,7 +13,7 @@ use ministry_types::cold::{Fragment, Segment, SegmentChange, SegmentStep, Stage,
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_wire::minister::Refusal;
 
-use super::cold::ColdData;
+use super::cold::{ColdData, alive};
 use crate::member::Member;
 use crate::minister::reign::Reign;
 use crate::runner::Failure;
@@ -78,7 +78,13 @@ impl Mending {
         };
         let (Some(code), mut shards) = (tier.code(), None) else { return Ok(()) };
         let mut result = Ok(());
-        for place in 0..segment.stripe.fragments.len() {
+        // A spare node goes to a fragment that is missing, before one that only should move.
+        let (alive, fragments) = (alive(&context.map.borrow()), &segment.stripe.fragments);
+        let mut places = Vec::from_iter(0..fragments.len());
+        places.sort_by_key(|at| {
+            alive.contains(&fragments[*at].holder) && !damaged.contains(&fragments[*at])
+        });
+        for place in places {
             let old = segment.stripe.fragments[place];
             if !damaged.contains(&old) && !leaves(&old) {
                 continue;
