@@ -41,10 +41,12 @@ pub fn play(run: &mut Run, seed: u64, has_tier: bool) -> Option<()> {
     // After a failure it has open files, which only their hosts can drop.
     let stage = &mut *ManuallyDrop::new(Stage::new(run, seed)?);
     configure(stage)?;
+    let is_coded = matches!(seed % 4, 0 | 3);
     if has_tier {
-        cold::begin(stage)?;
+        cold::begin(stage, is_coded)?;
     }
-    let actions = Action::ALL.iter().filter(|of| has_tier || !of.needs_tier());
+    let actions =
+        Action::ALL.iter().filter(|of| !of.needs_tier() || (has_tier && of.suits(is_coded)));
     let weights = Vec::from_iter(actions.map(|of| (*of, of.draw_weight(&mut stage.rng))));
     let (turn, open_for) = (stage.one_of([3, 10, 40]), stage.one_of([1, 4, 16]));
     trace::note(format_args!("weights: {weights:?}"));
@@ -53,9 +55,12 @@ pub fn play(run: &mut Run, seed: u64, has_tier: bool) -> Option<()> {
             stage.current = stage.below(MOUNTS);
         }
         let is_favoured = |action: Action| {
-            number >= ACTIONS / 2
-                && action as usize % ROTATION == seed as usize % ROTATION
-                && !stage.run.reached.contains_key(&action.coverage())
+            let is_its_turn = match number >= ACTIONS / 2 {
+                true => action as usize % ROTATION == seed as usize % ROTATION,
+                // These need a cluster that has not been harmed, or no snapshot.
+                false => (5..ACTIONS / 4).contains(&number) && action.needs_tier(),
+            };
+            is_its_turn && !stage.run.reached.contains_key(&action.coverage())
         };
         let weight = |of: &(Action, u32)| of.1 + FAVOUR * u32::from(is_favoured(of.0));
         let action = weights.choose_weighted(&mut stage.rng, weight).ok()?.0;

@@ -303,6 +303,7 @@ impl Node {
             let space = Arc::clone(&status.snapshot_space);
             tasks.spawn(space.run(log.clone(), Arc::clone(&replicas), Arc::clone(&storekeeper)));
             tasks.spawn(Arc::clone(&tiering.buckets).run(log.clone()));
+            tasks.spawn(crate::cold_watch::run(Arc::clone(&status)));
             // Before the first handshake, which an earlier authority alone must not pass.
             let government = log.government();
             revocations.set(log.revoked_ids(&security));
@@ -323,7 +324,6 @@ impl Node {
                 .follow_revocations(revocations, security, move |state| rotator.follow(state)),
         );
         tasks.spawn(president::run_when_elected(Arc::new(president)));
-        tasks.spawn(crate::cold_watch::run(Arc::clone(&status)));
         let logs = groups.clone();
         let bound_logs = move |free| logs.set_free_space(free);
         tasks.spawn(disk.poll(parts.device, Arc::clone(&chunks), threads, bound_logs));

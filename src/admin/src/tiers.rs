@@ -11,8 +11,8 @@ use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::tiers::{
-    BeatStep, Check, ColdCensus, Obstacle, Tier, TierChange, TierId, TierPolicy, TierUsage, Tiers,
-    VolumeUsage,
+    BeatStep, Check, ColdCensus, Obstacle, PolicyProgress, Tier, TierChange, TierId, TierPolicy,
+    TierUsage, Tiers,
 };
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{Epoch, MinistryId};
@@ -187,15 +187,15 @@ fn layout(map: &ClusterMap) -> Layout {
 }
 
 /// Returns the sum of a volume and of those inside it.
-fn below(census: &ColdCensus, table: &Volumes, top: VolumeId) -> VolumeUsage {
-    let mut sum = VolumeUsage::default();
+fn below(census: &ColdCensus, table: &Volumes, top: VolumeId) -> PolicyProgress {
+    let mut sum = PolicyProgress::default();
     let inside = census.volumes.iter().filter(|(id, _)| table.chain(**id).any(|of| of.id == top));
     inside.for_each(|(_, part)| sum.add(part));
     sum
 }
 
 /// Waits until the policies are carried out in a volume and inside it. Returns what is cold there.
-pub async fn apply(access: &mut Access, top: VolumeId) -> Result<VolumeUsage, Failure> {
+pub async fn apply(access: &mut Access, top: VolumeId) -> Result<PolicyProgress, Failure> {
     access.wait_long();
     let (table, progress) = (volumes::volumes(access).await?, access.options.progress("searching"));
     let (mut moved, mut returning) = ((None, Instant::now()), 0);

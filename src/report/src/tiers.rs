@@ -1,6 +1,8 @@
 //! Describes tiers and their policies.
 
-use ministry_types::tiers::{Beats, Obstacle, Place, Tier, TierId, TierPolicy, Tiers, VolumeUsage};
+use ministry_types::tiers::{
+    Beats, Obstacle, Place, PolicyProgress, Tier, TierId, TierPolicy, Tiers,
+};
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_wire::tiers::ColdStatus;
 
@@ -39,7 +41,7 @@ pub fn all(cold: &ColdStatus) -> Vec<TierOut> {
 pub fn volume(
     (tiers, table): (&Tiers, &Volumes),
     (id, path): (VolumeId, String),
-    usage: Option<&VolumeUsage>,
+    usage: Option<&PolicyProgress>,
 ) -> ColdVolumeOut {
     let policy = tiers.policy(table, id);
     let waiting = usage.into_iter().flat_map(|of| &of.waiting_bytes);
@@ -60,7 +62,7 @@ pub fn volume(
 }
 
 /// Says what is left to do for a policy, if anything is.
-pub fn unfinished(usage: &VolumeUsage) -> Option<String> {
+pub fn unfinished(usage: &PolicyProgress) -> Option<String> {
     let why = |obstacle: &Obstacle| match obstacle {
         Obstacle::Snapshot => {
             "stay hot until the snapshots from before their last change are deleted"

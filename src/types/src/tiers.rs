@@ -13,7 +13,7 @@ use crate::MapVersion;
 use crate::limits::BLOCK_BYTES;
 use crate::volumes::{VolumeId, Volumes};
 pub use beats::{BeatName, BeatStep, Beats, Pause, Rhythm};
-pub use census::{ColdCensus, LOST_FILES_MAX, Obstacle, TierUsage, VolumeUsage};
+pub use census::{ColdCensus, LOST_FILES_MAX, Obstacle, PolicyProgress, TierUsage};
 pub use place::{Bucket, Code, Place};
 
 /// The size of a segment. Only tests have smaller ones.

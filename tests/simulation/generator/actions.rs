@@ -139,6 +139,15 @@ impl Action {
         self as usize >= Action::Cool as usize
     }
 
+    /// Returns whether it can act on a code, or else on a bucket.
+    pub(super) fn suits(self, is_coded: bool) -> bool {
+        match self {
+            Action::LoseFragments => is_coded,
+            Action::CarelessTier | Action::CloneBeats => !is_coded,
+            _ => true,
+        }
+    }
+
     /// Returns the name under which a run counts it.
     pub fn coverage(self) -> String {
         format!("action {self:?}")

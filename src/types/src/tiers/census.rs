@@ -72,7 +72,7 @@ pub struct TierUsage {
 
 /// How far the policy of one volume is carried out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumeUsage {
+pub struct PolicyProgress {
     /// Bytes of files that are read from a tier.
     pub cold_bytes: u64,
     /// The part of those that the replicas have yet to free.
@@ -83,9 +83,9 @@ pub struct VolumeUsage {
     pub waiting_bytes: BTreeMap<Obstacle, u64>,
 }
 
-impl VolumeUsage {
+impl PolicyProgress {
     /// Adds that of another ministry or volume.
-    pub fn add(&mut self, other: &VolumeUsage) {
+    pub fn add(&mut self, other: &PolicyProgress) {
         self.cold_bytes += other.cold_bytes;
         self.unreleased_bytes += other.unreleased_bytes;
         self.returning_bytes += other.returning_bytes;
@@ -107,7 +107,7 @@ pub struct ColdCensus {
     /// The tiers with pieces.
     pub tiers: BTreeMap<TierId, TierUsage>,
     /// The volumes with cold or waiting bytes, without those inside them.
-    pub volumes: BTreeMap<VolumeId, VolumeUsage>,
+    pub volumes: BTreeMap<VolumeId, PolicyProgress>,
 }
 
 impl ColdCensus {

@@ -33,12 +33,12 @@ const COOLS: u64 = 5_000;
 const RHYTHM: Rhythm = Rhythm { interval: Duration::from_millis(700), beats: 3 };
 const RELEASED: cold::Stage = cold::Stage::Cold { is_released: true };
 
-pub fn begin(stage: &mut Stage<'_>) -> Option<()> {
+pub fn begin(stage: &mut Stage<'_>, is_coded: bool) -> Option<()> {
     let segment_bytes = stage.one_of([16, 32, 64, 256]) << 10;
     let delay = stage.one_of([0, 2, 20]);
     stage.run.world.tier.delay.store(delay, Relaxed);
     let code = Code { data: stage.one_of([2, 3]), parity: 2 };
-    let place = if stage.one_in(2) { Place::Code(code) } else { tier::bucket() };
+    let place = if is_coded { Place::Code(code) } else { tier::bucket() };
     let tier = Tier { segment_bytes, rhythm: RHYTHM, ..Tier::new("cold", place) };
     stage.run.world.order(&Order::Tier(TierChange::Create(tier)));
     stage.until("the tier exists", |run| run.routing().tiers.were_used())?;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::minister::Minister;
 use crate::minister::services::cold::Counted;
 use crate::minister::state::cold_findings::{ColdFindings, Flaw};
-use crate::runner::{Backoff, Failure, Job, Step, until};
+use crate::runner::{Backoff, Failure, Job, Step};
 
 const PAGE_ROWS: usize = 1024;
 /// The pause after a count is a multiple of its time, and at least this.
@@ -79,7 +79,6 @@ impl Job for ColdCounter<'_> {
     }
 
     async fn rest(&mut self) {
-        until(self.maps.clone(), |map| map.tiers.were_used()).await;
         sleep(self.pause).await;
         tokio::select! {
             biased;

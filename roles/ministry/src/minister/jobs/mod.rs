@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 use metrics::{Gauge, gauge};
 use ministry_types::{Epoch, MinistryId};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::cleanup::{Cleaner, CleanupKind};
 use super::requests::Minister;
@@ -109,10 +109,7 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "snapshots", || snapshots::SnapshotTables { minister }),
             runner.run(reign, "pruning", || snapshots::Pruner::new(minister)),
             runner.run(reign, "cooling", || cooling::Cooler::new(minister)),
-            runner.run(reign, "tending", || tending::Tender::new(minister)),
-            runner.run(reign, "cold-census", || cold_census::ColdCounter::new(minister)),
-            runner.run(reign, "piece-checks", || piece_checks::PieceChecker::new(minister)),
-            runner.run(reign, "fragment-moves", || fragment_moves::FragmentMover::new(minister)),
+            Box::pin(tend_cold_data(minister)),
             runner.run(reign, "garbage", || garbage::Collector::new(minister)),
             runner.run(reign, "ephemerals", || ephemerals::EphemeralExpiry { minister }),
             runner.run(reign, "orphans", || orphans::OrphanRelease::new(minister, &self.orphans)),
@@ -132,4 +129,19 @@ impl<'a> Jobs<'a> {
             runner.run(reign, "clerks", || learners::Learners::new(&minister.member)),
         );
     }
+}
+
+/// Runs the tending. The jobs that follow each change of the map begin only when it has seen a tier.
+async fn tend_cold_data(minister: &Minister) {
+    let (runner, reign, has_tiers) = (&minister.runner, &*minister.reign, Notify::new());
+    let further = async {
+        has_tiers.notified().await;
+        tokio::join!(
+            runner.run(reign, "cold-census", || cold_census::ColdCounter::new(minister)),
+            runner.run(reign, "piece-checks", || piece_checks::PieceChecker::new(minister)),
+            runner.run(reign, "fragment-moves", || fragment_moves::FragmentMover::new(minister)),
+        );
+    };
+    let tending = runner.run(reign, "tending", || tending::Tender::new(minister, &has_tiers));
+    futures::future::join(tending, further).await;
 }

@@ -106,9 +106,6 @@ impl<'a> PieceChecker<'a> {
 
     /// Adds the tasks that have become due.
     fn plan(&mut self, map: &Routing) {
-        if !map.tiers.were_used() {
-            return;
-        }
         // A node can have lost fragments while it was away, and an earlier minister can have missed that.
         let before = std::mem::replace(&mut self.alive, alive(map));
         let has_returned = !self.alive.is_subset(&before);

@@ -8,7 +8,7 @@ use ministry_types::InodeId;
 use ministry_types::cold::{SegmentChange, SegmentStep, Stage};
 use ministry_types::routing::Routing;
 use ministry_wire::data::cold::ColdOrder;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::minister::Minister;
@@ -25,6 +25,7 @@ const PAGE_REST: u32 = 49;
 /// A pass follows each change of the state or of the policies, and the return of a holder.
 pub(super) struct Tender<'a> {
     minister: &'a Minister,
+    has_tiers: &'a Notify,
     changes: watch::Receiver<()>,
     seen: Arc<Routing>,
     next: (InodeId, u64),
@@ -69,6 +70,7 @@ impl Job for Tender<'_> {
     async fn rest(&mut self) {
         let maps = &self.minister.member.context.map;
         until(maps.clone(), |map| map.tiers.were_used()).await;
+        self.has_tiers.notify_one();
         tokio::select! {
             biased;
             _the_sender_stays = self.changes.changed() => {}
@@ -81,10 +83,17 @@ impl Job for Tender<'_> {
 }
 
 impl<'a> Tender<'a> {
-    pub fn new(minister: &'a Minister) -> Self {
+    pub fn new(minister: &'a Minister, has_tiers: &'a Notify) -> Self {
         let mut changes = minister.member.machine.changes.subscribe();
         changes.mark_changed();
-        Tender { minister, changes, seen: Arc::default(), next: Default::default(), failure: None }
+        Tender {
+            minister,
+            has_tiers,
+            changes,
+            seen: Arc::default(),
+            next: Default::default(),
+            failure: None,
+        }
     }
 
     /// Returns `false` if storage refuses the step for this segment alone, as when its piece is lost.
