@@ -274,6 +274,8 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
     let warning = "'hard' takes effect when the upgrade is finalized";
     assert!(fs::read_to_string(log).unwrap().contains(warning));
     upgrade.cluster.unmount_last();
+    let refused = upgrade.cluster.ctl(&["tier", "create", "archive", "--code", "2+2"]).fails();
+    assert!(refused.err.contains("level 4"), "{refused}");
 
     upgrade.step("the upgrade is finalized", |this, _| {
         this.cluster.json(&["upgrade", "finalize"]);

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ministry_tests::tiers::{PATIENCE, QUICK, SEGMENT, cool_all, fragments, status, tier};
 use ministry_tests::{Cluster, Plan, Program, tree, wait};
@@ -150,36 +151,82 @@ fn a_fragment_that_cannot_move_still_counts_in_its_domain() {
     assert_eq!([1, 2, 3].map(|node| held_by(&cluster, node).len()), [24; 3]);
 }
 
-#[test]
-fn a_node_with_a_new_identity_deletes_its_old_fragments_with_its_damaged_stores() {
-    let (mut cluster, bytes) = start(Plan::default(), QUICK, 12 * SEGMENT);
-    let node = holder(&cluster);
-    let (data, before) = (cluster.data(node), held_by(&cluster, node));
+/// Damages the stores of a node, and waits until it has a new identity.
+fn rejoin(cluster: &mut Cluster, node: usize) {
+    let data = cluster.data(node);
     cluster.stop_node(node);
     Program::script("for file in state/MANIFEST-*; do echo damage 1<>$file; done").dir(&data).ok();
     cluster.start_node(node);
-    wait::until_true(PATIENCE, "they are rebuilt", || {
-        before.iter().all(|old| !old.exists()) && fragments(&cluster).len() == 6 * 12
-    });
-    assert!(data.join("chunks/damaged/fragments").exists() && read_anew(&mut cluster) == bytes);
-    fs::remove_dir_all(data.join("damaged")).unwrap();
-    wait::until_true(PATIENCE, "the old ones are gone", || !data.join("chunks/damaged").exists());
+    wait::until_true(PATIENCE, "it has joined again", || data.join("damaged/state").exists());
 }
 
 #[test]
-fn the_old_fragments_of_a_new_identity_save_a_piece_that_lacks_two_others() {
+fn the_old_fragments_of_a_new_identity_are_deleted_when_they_are_replaced() {
+    let (mut cluster, bytes) = start(Plan::default(), QUICK, 12 * SEGMENT);
+    let node = holder(&cluster);
+    let before = held_by(&cluster, node);
+    rejoin(&mut cluster, node);
+    wait::until_true(PATIENCE, "they are replaced", || {
+        before.iter().all(|old| !old.exists()) && fragments(&cluster).len() == 6 * 12
+    });
+    let find =
+        Program::script("find chunks -path '*/fragments/*' -type f").dir(&cluster.data(node));
+    assert_eq!(find.ok().lines().count(), held_by(&cluster, node).len());
+    assert!(read_anew(&mut cluster) == bytes);
+}
+
+#[test]
+fn the_old_fragments_of_a_new_identity_stay_while_a_piece_needs_them() {
     let (mut cluster, bytes) = start(Plan::default(), "--test-segment-bytes 262144", SEGMENT);
     let node = holder(&cluster);
     let (data, own) = (cluster.data(node), held_by(&cluster, node));
-    // No quick check finds this.
-    for path in fragments(&cluster).iter().filter(|path| !own.contains(path)).take(2) {
+    // No quick check finds this. With three of them, nothing can be rebuilt.
+    let others = Vec::from_iter(fragments(&cluster).into_iter().filter(|path| !own.contains(path)));
+    let intact = fs::read(&others[0]).unwrap();
+    for path in &others[..3] {
         File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
     }
-    cluster.stop_node(node);
-    Program::script("for file in state/MANIFEST-*; do echo damage 1<>$file; done").dir(&data).ok();
-    cluster.start_node(node);
-    wait::until_true(PATIENCE, "it has joined again", || !own[0].exists());
+    rejoin(&mut cluster, node);
+    fs::remove_dir_all(data.join("damaged")).unwrap();
+    wait::until_true(PATIENCE, "a repair fails", || {
+        status(&cluster)["unreadable_bytes"] == SEGMENT
+    });
+    // The node looks for that folder at this interval.
+    std::thread::sleep(Duration::from_secs(2));
+    fs::write(&others[0], intact).unwrap();
     assert!(read_anew(&mut cluster) == bytes);
+}
+
+#[test]
+fn a_code_without_enough_nodes_is_named_and_the_disk_of_a_lost_node_still_helps() {
+    let (mut cluster, bytes) = start(Plan::default(), "--test-segment-bytes 262144", SEGMENT);
+    let (lost, settings) = (holder(&cluster), cluster.scratch().join("settings.toml"));
+    let (members, own) = (cluster.members(1), held_by(&cluster, lost));
+    let holders = (0..7).filter(|node| *node != lost && !held_by(&cluster, *node).is_empty());
+    let away = Vec::from_iter(holders.filter(|node| !members[1..].contains(node)).take(2));
+    [lost, away[0], away[1]].into_iter().for_each(|node| cluster.kill_node(node));
+    wait::until_true(PATIENCE, "it is unreadable", || {
+        status(&cluster)["unreadable_bytes"] == SEGMENT
+    });
+    let ended = cluster.ctl(&["node", "drain", cluster.id(lost), "--lost"]).run();
+    assert!(
+        ended.status.success() && ended.err.contains("would lack more than 2 nodes"),
+        "{ended}"
+    );
+    cluster.start_node(away[0]);
+    wait::until_true(PATIENCE, "doctor asks for a node", || {
+        cluster.ctl(&["doctor"]).ok().contains("Start or add a node")
+    });
+    fs::write(&settings, cluster.ctl(&["settings", "export"]).ok().replace("archive", "other"))
+        .unwrap();
+    let ended = cluster.ctl(&["settings", "apply", "--dry-run"]).arg(&settings).fails();
+    assert!(ended.err.contains("needs 6 storage nodes"), "{ended}");
+    held_by(&cluster, away[0]).iter().for_each(|path| fs::remove_file(path).unwrap());
+    let copy = Program::new("cp").arg("-a").arg(own[0].ancestors().nth(2).unwrap());
+    copy.arg(cluster.data(away[0]).join("chunks")).ok();
+    let copy = cluster.scratch().join("copy");
+    cluster.ctl(&["--timeout", "60s", "get", ":/file"]).arg(&copy).within(PATIENCE).ok();
+    assert!(fs::read(copy).unwrap() == bytes);
 }
 
 #[test]

@@ -326,6 +326,82 @@ fn only_cold_bytes_wait_while_the_bucket_hangs_or_is_down() {
 }
 
 #[test]
+fn mapped_cold_pages_hold_up_neither_ls_nor_other_mappings_while_the_bucket_hangs() {
+    /// Changes the mtime with a hot page, and then each second one of the cold pages.
+    const STORES: &str = r#"
+import mmap, os, sys, time
+def tell(step):
+    open(f"{sys.argv[1]}/{step}", "w")
+    while os.path.exists(f"{sys.argv[1]}/{step}"):
+        time.sleep(0.1)
+pages = mmap.mmap(os.open("cold", os.O_RDWR), 0)
+pages[:]
+pages[-1] = 1
+pages.flush()
+tell("loaded")
+for at in range(0, len(pages) - 4096, 8192):
+    pages[at] ^= 1
+tell("stored")
+pages.flush()"#;
+    let (mut bucket, mut cluster) = start();
+    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let (mut bytes, scratch) = (tree::bytes(1, 16 * SEGMENT + 100), cluster.scratch());
+    fs::write(top.join("cold"), &bytes).unwrap();
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    let stores = Program::new("python3").args(["-c", STORES]).arg(&scratch).dir(&top);
+    let at = |step: &str, act: &mut dyn FnMut()| {
+        wait::until_true(PATIENCE, step, || scratch.join(step).exists());
+        act();
+        fs::remove_file(scratch.join(step)).unwrap();
+    };
+    let list = |script: &str| {
+        let listing = Program::script(script).dir(&top).within(PATIENCE / 4).ok();
+        assert!(listing.contains(&format!(" {} ", bytes.len())), "{listing}");
+    };
+    std::thread::scope(|scope| {
+        let storing = scope.spawn(|| stores.within(PATIENCE).ok());
+        at("loaded", &mut || bucket.gateway.signal(libc::SIGSTOP));
+        at("stored", &mut || list("stat cold >/dev/null; ls -l"));
+        list("sleep 1; cp /bin/ls program; ./program -l; rm program");
+        assert!(!storing.is_finished());
+        bucket.gateway.signal(libc::SIGCONT);
+    });
+    (0..16 * SEGMENT).step_by(8192).for_each(|at| bytes[at] ^= 1);
+    *bytes.last_mut().unwrap() = 1;
+    assert!(fs::read(reader.join("cold")).unwrap() == bytes);
+}
+
+#[test]
+fn a_bucket_gets_another_address_and_is_removed_after_its_end() {
+    let (mut bucket, mut cluster) = start();
+    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let files = write_files(&top, 2);
+    cool_all(&cluster, "cloud");
+    for (flags, cause) in [
+        (format!("--bucket s3://{BUCKET}/other"), "neither the tier's bucket nor a copy"),
+        ("--endpoint http://127.0.0.1:9".to_owned(), "Connection refused"),
+    ] {
+        let ended = tier(&cluster, &format!("update cloud {flags}")).fails();
+        assert!(ended.err.contains(cause), "{ended}");
+    }
+    tier(&cluster, "update cloud --endpoint http://localhost:7480").ok();
+    assert!(cluster.ctl(&["settings", "export"]).ok().contains("http://localhost:7480"));
+    assert!(fs::read(reader.join("0")).unwrap() == files[0]);
+
+    bucket.gateway.kill();
+    tier(&cluster, "set :/ inherit").ok();
+    assert!(tier(&cluster, "remove cloud --leave-garbage").fails().err.contains("files use"));
+    Program::script("rm 0 1").dir(&top).ok();
+    wait::until_true(PATIENCE, "only garbage is left", || {
+        tier(&cluster, "remove cloud --leave-garbage --dry-run").run().status.success()
+    });
+    tier(&cluster, "remove cloud").fails();
+    assert!(tier(&cluster, "remove cloud --leave-garbage").ok().contains("512.0 KiB left"));
+    assert!(status(&cluster).is_null());
+}
+
+#[test]
 fn rescue_gives_cold_files_and_snapshots_from_stopped_nodes_and_the_bucket() {
     let (bucket, mut cluster) = start();
     let top = cluster.mount(0).to_owned();

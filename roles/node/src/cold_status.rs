@@ -10,7 +10,7 @@ use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::{ColdCensus, TierId};
 use ministry_types::{MinistryId, NodeId};
 use ministry_wire::node::NodeClient;
-use ministry_wire::tiers::ColdStatus;
+use ministry_wire::tiers::{ColdStatus, check_fit};
 
 use crate::node_calls::NodeCalls;
 use crate::status::StatusSource;
@@ -32,7 +32,11 @@ pub(crate) async fn take(source: &StatusSource) -> ColdStatus {
             .into_iter()
             .for_each(|(id, why)| _ = failures.entry(id).or_default().insert(node, why));
     }
-    ColdStatus { tiers, census, failures }
+    let map = Arc::clone(&source.calls.map.borrow());
+    let misfits =
+        tiers.iter().filter_map(|(id, tier, _)| Some((id, check_fit(tier.code()?, &map).err()?)));
+    let misfits = misfits.collect();
+    ColdStatus { tiers, census, failures, misfits }
 }
 
 /// Other findings name a node that does not answer.

@@ -11,8 +11,8 @@ use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::ownership::OwnershipMap;
 use ministry_types::tiers::{
-    BeatStep, Check, ColdCensus, Obstacle, PolicyProgress, Tier, TierChange, TierId, TierPolicy,
-    TierUsage, Tiers,
+    BeatStep, Bucket, Check, ColdCensus, Obstacle, PolicyProgress, Tier, TierChange, TierId,
+    TierPolicy, TierUsage, Tiers,
 };
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{Epoch, MinistryId};
@@ -65,6 +65,13 @@ pub async fn create(access: &mut Access, tier: &Tier) -> Result<(), Failure> {
     let _progress = access.options.progress("the nodes are testing the tier");
     access.allow_slow_calls(BUCKET_TEST_TIME_MAX + 3 * ATTEMPT_TIMEOUT);
     ask(access, Some(&TierChange::Create(tier.clone()))).await.map(drop)
+}
+
+/// Gives the bucket of a tier another address, after the nodes have tested that.
+pub async fn relocate(access: &mut Access, id: TierId, bucket: Bucket) -> Result<(), Failure> {
+    let _progress = access.options.progress("the nodes are testing the tier");
+    access.allow_slow_calls(2 * BUCKET_TEST_TIME_MAX + 3 * ATTEMPT_TIMEOUT);
+    ask(access, Some(&TierChange::Relocate(id, bucket))).await.map(drop)
 }
 
 /// Gives a directory a policy, and makes it a volume if it is none. With `None`, it inherits one.
@@ -122,21 +129,31 @@ pub async fn usage(access: &mut Access, id: TierId) -> Result<TierUsage, Failure
     Ok(census.tiers.remove(&id).unwrap_or_default())
 }
 
-/// Removes a tier that is empty. A dry run only finds out whether it is.
-pub async fn remove(access: &mut Access, id: TierId, dry_run: bool) -> Result<(), Failure> {
+/// Removes a tier that is empty. A dry run only finds out whether it is. Returns the bytes of garbage that are left.
+pub async fn remove(
+    access: &mut Access,
+    id: TierId,
+    leaves_garbage: bool,
+    dry_run: bool,
+) -> Result<u64, Failure> {
     let table = volumes::volumes(access).await?;
     ask(access, None).await?.check_unused(id, &table).map_err(|why| anyhow!(why))?;
     let left = usage(access, id).await?;
-    let why = if left.pieces == 0 {
-        return if dry_run {
-            Ok(())
-        } else {
-            ask(access, Some(&TierChange::Remove(id))).await.map(drop)
-        };
+    let (change, count) = match leaves_garbage {
+        true => (TierChange::Detach(id), left.records),
+        false => (TierChange::Remove(id), left.pieces),
+    };
+    let why = if count == 0 {
+        if !dry_run {
+            ask(access, Some(&change)).await?;
+        }
+        return Ok(left.garbage_bytes);
     } else if left.cold_bytes > 0 {
         "files use the tier: 'ministryctl tier set PATH hot' brings them back"
     } else if left.snapshot_bytes > 0 {
         "snapshots use the tier: delete them first"
+    } else if left.records > 0 {
+        "segments are on their way to or from the tier: try again"
     } else if left.held_bytes > 0 {
         "the tier has held pieces: see 'ministryctl tier prune'"
     } else {

@@ -18,6 +18,7 @@ pub(crate) mod removed;
 pub(crate) mod rename_races;
 pub(crate) mod replace;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -35,6 +36,7 @@ use crate::callers::lookup_timeouts::LookupTimeouts;
 use crate::callers::path_walks::PathWalks;
 use crate::callers::requester::{Requester, Trust};
 use crate::kernel::arrivals::Arrivals;
+use crate::kernel::background_limit::BackgroundLimit;
 use crate::kernel::convert::{self, Opening, SetFields, StatusFlags};
 use crate::kernel::failure::{Failure, MountFailure};
 use crate::kernel::view::View;
@@ -109,6 +111,7 @@ pub(crate) struct Adapter {
     pub(crate) snapshots: SnapshotNodes,
     pub(crate) shared: Arc<SharedState>,
     pub(crate) arrivals: Arc<Arrivals>,
+    background_limit: BackgroundLimit,
     pub(crate) changed_names: ChangedNames,
 }
 
@@ -120,7 +123,7 @@ impl Adapter {
         timeouts: Arc<KernelTimeouts>,
         snapshot: Option<SnapshotView>,
         shared: Arc<SharedState>,
-        arrivals: Arrivals,
+        (arrivals, background_limit): (Arrivals, BackgroundLimit),
     ) -> Adapter {
         Adapter {
             client,
@@ -140,6 +143,7 @@ impl Adapter {
             snapshots: SnapshotNodes::new(snapshot, &shared),
             shared,
             arrivals: Arc::new(arrivals),
+            background_limit,
             changed_names: ChangedNames::default(),
         }
     }
@@ -314,6 +318,7 @@ impl Adapter {
         self.client.share_locks(&file);
         let (inode, access) = (file.inode(), file.flags());
         let size = self.known_inodes.size(inode).unwrap_or(0);
+        let told = file.known().filter(|of| self.known_inodes.has(of));
         let (has_failed_write, regions) = Default::default();
         let kind = if synchronous { HandleKind::SynchronousFile } else { HandleKind::File };
         let record = HandleRecord {
@@ -325,7 +330,7 @@ impl Adapter {
             .insert(OpenFile { file, synchronous, has_failed_write, regions }, &record)?;
         Ok(Opened {
             number,
-            flags: self.pages.open(inode, access, size),
+            flags: self.pages.open(inode, access, (size, told)),
             released_by: Some(Arc::clone(self)),
         })
     }
@@ -346,11 +351,16 @@ impl Adapter {
         if fills_pages {
             self.note_pages(inode, number);
         }
-        Ok(match fills_pages {
-            // Boxed, so that ordinary reads stay small.
-            true => vec![Box::pin(self.pages.fill(&open.file, offset, size as usize)).await?],
-            false => self.pages.read(&open.file, offset, size as usize).await?,
-        })
+        let read = pin!(async {
+            match fills_pages {
+                // Boxed, so that ordinary reads stay small.
+                true => {
+                    Ok(vec![Box::pin(self.pages.fill(&open.file, offset, size as usize)).await?])
+                }
+                false => self.pages.read(&open.file, offset, size as usize).await,
+            }
+        });
+        Ok(self.background_limit.watch(&open.file, read).await?)
     }
 
     /// Records that the kernel gets pages through a handle.
@@ -395,17 +405,16 @@ impl Adapter {
         let file = file.writing_through(status.synchronous || status.direct);
         let failed = |_: &FsError| open.has_failed_write.store(true, Ordering::Relaxed);
         let written = if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            self.pages.write_back(&file, offset, data).await?
+            let write = pin!(self.pages.write_back(&file, offset, data));
+            self.background_limit.watch(&file, write).await?
         } else {
             // Only direct I/O names a lock owner.
             let is_cached = !flags.contains(WriteFlags::FUSE_WRITE_LOCKOWNER);
             if is_cached {
                 self.note_pages(inode, number);
             }
-            self.pages
-                .write(&file, offset, data, is_cached, &self.arrivals)
-                .await
-                .inspect_err(failed)?
+            let write = pin!(self.pages.write(&file, offset, data, is_cached, &self.arrivals));
+            self.background_limit.watch(&file, write).await.inspect_err(failed)?
         };
         if status.synchronous {
             self.client.fsync(&file, false).await.inspect_err(failed)?;

@@ -28,7 +28,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, anyhow};
 use ministry_roles::Founding;
 use ministry_storage::chunk_store::read_cluster;
-use ministry_storage::fragments;
 use ministry_storage::marker::MARKER_FILE;
 use ministry_storage::{FolderError, FolderLock, Marker};
 use ministry_transport::{Identity, Role};
@@ -52,7 +51,7 @@ const FAILED_FILE: &str = "failed";
 const SUCCESSOR_FOLDER: &str = "successor";
 /// The folder for the stores and the identity of a node that has joined again.
 pub const DAMAGED_FOLDER: &str = "damaged";
-/// What is moved into [`DAMAGED_FOLDER`]. The identity comes first, so that it cannot run without its stores.
+/// What is moved there. The identity comes first, so that it cannot run without its stores.
 const SET_ASIDE: [&str; 7] =
     [IDENTITY_FOLDER, MARKER_FILE, FOUNDING_FILE, STORES_MADE_FILE, "log", "state", "snapshots"];
 /// The stores, each with something that it always has.
@@ -269,11 +268,7 @@ fn succession(path: &Path) -> impl Iterator<Item = (PathBuf, PathBuf)> {
     let old = SET_ASIDE.map(|name| (path.join(name), path.join(DAMAGED_FOLDER).join(name)));
     let new = [IDENTITY_FOLDER, MARKER_FILE]
         .map(|name| (path.join(SUCCESSOR_FOLDER).join(name), path.join(name)));
-    // The folder `chunks` can be on another disk.
-    let chunks = path.join("chunks");
-    let fragments =
-        (chunks.join(fragments::TOP), chunks.join(fragments::SET_ASIDE).join(fragments::TOP));
-    old.into_iter().chain([fragments]).chain(new)
+    old.into_iter().chain(new)
 }
 
 /// Makes these renames. Continues after a crash between any two.
@@ -281,7 +276,6 @@ fn install_successor(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path.join(DAMAGED_FOLDER))?;
     for (from, to) in succession(path) {
         if from.try_exists()? && !to.try_exists()? {
-            to.parent().map_or(Ok(()), fs::create_dir_all)?;
             fs::rename(&from, &to)?;
             for folder in [to.parent(), from.parent()].into_iter().flatten() {
                 fs::File::open(folder)?.sync_all()?;
@@ -427,11 +421,11 @@ mod tests {
 
     #[test]
     fn a_new_identity_is_installed_after_a_crash_at_any_step() {
-        for done in 0..SET_ASIDE.len() + 3 {
+        for done in 0..SET_ASIDE.len() + 2 {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path();
-            for name in [DAMAGED_FOLDER, SUCCESSOR_FOLDER, "chunks/damaged"] {
-                fs::create_dir_all(path.join(name)).unwrap();
+            for name in [DAMAGED_FOLDER, SUCCESSOR_FOLDER] {
+                fs::create_dir(path.join(name)).unwrap();
             }
             for (step, (from, _)) in succession(path).enumerate() {
                 fs::write(from, [step as u8]).unwrap();

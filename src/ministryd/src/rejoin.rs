@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use ministry_roles::node::Node;
-use ministry_storage::fragments;
 use ministry_transport::join::enroll;
 use ministry_transport::{
     Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, TcpConnector,
@@ -59,15 +58,13 @@ pub async fn if_damaged(folder: &Arc<DataFolder>) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Lets `doctor` name this node until an operator has removed the damaged stores. Then it removes their fragments. Cancel safe.
+/// Lets `doctor` name this node until an operator has removed the damaged stores. Cancel safe.
 pub async fn report(node: &Node, folder: &DataFolder) -> Infallible {
     loop {
         let damaged = folder.store(DAMAGED_FOLDER);
         let exists = spawn_blocking(move || damaged.exists()).await.unwrap_or(false);
         node.set_rejoined(exists);
         if !exists {
-            let old = folder.store("chunks").join(fragments::SET_ASIDE);
-            let _else_the_next_start = spawn_blocking(move || std::fs::remove_dir_all(old)).await;
             return std::future::pending().await;
         }
         sleep(LOOK_INTERVAL).await;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ministry_storage::chunk_store::{Currency, read_history};
-use ministry_storage::{FolderError, FolderLock, LOCK_FILE, Marker, fragments};
+use ministry_storage::{FolderError, FolderLock, LOCK_FILE, Marker};
 use ministry_types::government::ClusterMap;
 use ministry_types::placement::PlacementGroup;
 use ministry_types::stores::StoreHistory;
@@ -121,8 +121,7 @@ pub fn rescue(args: &RescueArgs) -> Result<(), Failure> {
     let found = metadata::Metadata::read(&sources, &work, args.snapshot.as_deref());
     let rescued = found.and_then(|metadata| {
         let shelves = ministry_bucket::shelves(metadata.map.cluster, args.tier_keys.clone());
-        let chunks = sources.iter().map(|source| source.path.join("chunks"));
-        let chunks = chunks.flat_map(|top| [top.join(fragments::SET_ASIDE), top]).collect();
+        let chunks = sources.iter().map(|source| source.path.join("chunks")).collect();
         let cold = cold::ColdReader::new(Arc::clone(&metadata.tiers), shelves, chunks)?;
         files::write_tree(&sources, &metadata, cold, target)
     });

@@ -13,9 +13,7 @@ use ministry_types::cold::SegmentId;
 use crate::Disk;
 
 /// The folder of the fragments, in that of the chunk store.
-pub const TOP: &str = "fragments";
-/// The folder beside it that gets it when the node joins under a new identity. Those fragments can still be read.
-pub const SET_ASIDE: &str = "damaged";
+const TOP: &str = "fragments";
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -66,12 +64,9 @@ impl FragmentStore {
         offset: u64,
         length: usize,
     ) -> io::Result<Option<Vec<u8>>> {
-        let path = fragment_path(id, serial);
-        let file = match self.disk.open(&path, false)? {
-            None => self.disk.open(&format!("{SET_ASIDE}/{path}"), false)?,
-            found => found,
+        let Some(file) = self.disk.open(&fragment_path(id, serial), false)? else {
+            return Ok(None);
         };
-        let Some(file) = file else { return Ok(None) };
         let mut bytes = Vec::new();
         file.read_into(&mut bytes, offset, length).map(|()| Some(bytes))
     }

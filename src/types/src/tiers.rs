@@ -127,6 +127,10 @@ pub enum TierChange {
     Check(Check),
     /// Says whether a disk is short of space.
     Shortage(bool),
+    /// Gives a bucket another address.
+    Relocate(TierId, Bucket),
+    /// As [`TierChange::Remove`], for a bucket that may still have garbage.
+    Detach(TierId),
 }
 
 /// An operator's request to check pieces.
@@ -172,6 +176,11 @@ impl Tiers {
     /// Returns a tier, also one that has just been removed.
     pub fn get(&self, id: TierId) -> Option<&Tier> {
         self.rows.get(&id).map(|(tier, _)| tier).or(self.removed.get(&id))
+    }
+
+    /// Returns whether a tier is removed, however long ago.
+    pub fn has_removed(&self, id: TierId) -> bool {
+        id <= self.last && !self.rows.contains_key(&id)
     }
 
     /// Returns the tier with a name.
@@ -258,7 +267,19 @@ impl Tiers {
                 let (tier, beats) = self.rows.get_mut(id).ok_or("there is no such tier")?;
                 beats.apply(step, tier.rhythm, now)?;
             }
+            TierChange::Relocate(id, _) | TierChange::Detach(id)
+                if self.get(*id).is_some_and(|tier| tier.code().is_some()) =>
+            {
+                return Err("the tier is no bucket".to_owned());
+            }
+            TierChange::Relocate(id, bucket) => {
+                let (tier, _) = self.rows.get_mut(id).ok_or("there is no such tier")?;
+                let place = Place::Bucket(bucket.clone());
+                place.check()?;
+                tier.place = place;
+            }
             TierChange::Remove(id)
+            | TierChange::Detach(id)
             | TierChange::Prune(id)
             | TierChange::Check(Check { tier: id, .. })
             | TierChange::SetPolicy(_, Some(TierPolicy::Cool { tier: id, .. }))
@@ -266,7 +287,7 @@ impl Tiers {
             {
                 return Err("there is no such tier".to_owned());
             }
-            TierChange::Remove(id) => self.remove(*id, volumes)?,
+            TierChange::Remove(id) | TierChange::Detach(id) => self.remove(*id, volumes)?,
             TierChange::Prune(id) => _ = self.pruned.insert(*id, now),
             TierChange::Search => self.requests.searches += 1,
             TierChange::Check(check) => {

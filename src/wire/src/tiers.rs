@@ -7,7 +7,7 @@ use std::time::Duration;
 use ministry_types::NodeId;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::placement::PlacementGroup;
-use ministry_types::tiers::{ColdCensus, Tier, TierId, Tiers};
+use ministry_types::tiers::{Code, ColdCensus, Tier, TierId, Tiers};
 use serde::{Deserialize, Serialize};
 
 /// Time limit of a node's test of a bucket.
@@ -22,6 +22,8 @@ pub struct ColdStatus {
     pub census: Option<ColdCensus>,
     /// Why nodes cannot use a tier.
     pub failures: BTreeMap<TierId, BTreeMap<NodeId, String>>,
+    /// The codes for which too few nodes take fragments, each with the reason. Nothing of them cools or is repaired.
+    pub misfits: BTreeMap<TierId, String>,
 }
 
 impl ColdStatus {
@@ -54,6 +56,12 @@ impl ColdStatus {
             false => Some(0),
         }
     }
+}
+
+/// Fails unless the nodes that take fragments can hold a whole piece of a code.
+pub fn check_fit(code: Code, map: &ClusterMap) -> Result<(), String> {
+    let nodes = map.nodes.values().filter(|of| of.takes_fragments());
+    code.check_fit(nodes.map(|of| &*of.profile.failure_domain))
 }
 
 /// Fails while held pieces may still be needed.

@@ -24,6 +24,8 @@ pub fn change_policy(scene: &Scene, random: &mut SmallRng) -> bool {
     }
     // With such quick beats, an outage leaves a gap.
     scene.ctl("tier claim cloud").ok();
+    let host = ["localhost", "127.0.0.1"].choose(random).unwrap();
+    scene.ctl(&format!("tier update cloud --endpoint http://{host}:7480")).ok();
     let (tier, seconds) = (TIERS.choose(random).unwrap(), random.random_range(0..10));
     scene.ctl(&format!("tier set :/ {tier} --after {seconds}s")).ok();
     was_cold

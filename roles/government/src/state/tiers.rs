@@ -37,6 +37,12 @@ impl Government {
             }
             TierChange::Beat(id, BeatStep::Claim) => return of_tier(*id, "is claimed"),
             TierChange::Remove(id) => return of_tier(*id, "is removed"),
+            TierChange::Detach(id) => {
+                return of_tier(*id, "is removed, and its garbage stays in the bucket");
+            }
+            TierChange::Relocate(id, bucket) => {
+                return of_tier(*id, &format!("has a new address for {}", bucket.url()));
+            }
             TierChange::Prune(id) => return of_tier(*id, "lets go of its held pieces"),
             TierChange::Check(check) => return of_tier(check.tier, "is checked"),
             TierChange::Shortage(is_short) => {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use metrics::gauge;
 use ministry_types::cold::SegmentId;
-use ministry_types::tiers::{Tier, TierId};
+use ministry_types::tiers::{Beats, Tier, TierId};
 use ministry_wire::tiers::BUCKET_TEST_TIME_MAX;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -81,6 +81,16 @@ impl Buckets {
             shelf.delete(Item::Piece(id)).await.map_err(cannot("delete from it"))?;
             let is_right = found.map_err(cannot("read from it"))? == id.0[4..12];
             is_right.then_some(()).ok_or_else(|| "gets other bytes than it has stored".to_owned())
+        })
+        .await
+    }
+
+    /// Fails unless the bucket of a tier has these beats.
+    pub async fn recognize(&self, tier: &Tier, beats: &Beats) -> Result<(), String> {
+        limited(async {
+            let listed = (self.shelves)(tier)?.beats().await.map_err(|of| of.to_string())?;
+            let refusal = "it is neither the tier's bucket nor a copy from the last hour";
+            beats.are_listed(listed.into_keys()).then_some(()).ok_or_else(|| refusal.to_owned())
         })
         .await
     }

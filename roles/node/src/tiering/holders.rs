@@ -14,7 +14,7 @@ use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::SEGMENT_BYTES;
-use ministry_wire::fragments::{FragmentError, FragmentsClient, PART_BYTES_MAX};
+use ministry_wire::fragments::{FragmentError, FragmentName, FragmentsClient, PART_BYTES_MAX};
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 use tokio::sync::{Mutex, watch};
@@ -95,6 +95,16 @@ impl NodeHolders {
         })
     }
 
+    async fn delete_at(&self, node: NodeId, name: FragmentName) -> Result<(), ShelfError> {
+        let there = move |holder: FragmentsClient, context| async move {
+            holder.delete(context, name).await
+        };
+        match self.call((node, SYNC_TIMEOUT), self.local.remove(name), there).await {
+            Err(ShelfError::Missing) => Ok(()),
+            deleted => deleted,
+        }
+    }
+
     async fn candidate(&self, node: NodeId, domain: String) -> Option<Candidate> {
         let room = self.room(node).await?;
         let mut failed = self.failed.lock();
@@ -140,7 +150,7 @@ impl Holders for NodeHolders {
         })
     }
 
-    /// A node that has joined again after damage keeps the fragments of its old identity for a while.
+    /// A node that has joined again after damage keeps the fragments of its old identity until they are replaced.
     fn search(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
         let map = Arc::clone(&self.map.borrow());
         Box::pin(async move {
@@ -172,17 +182,16 @@ impl Holders for NodeHolders {
         })
     }
 
+    /// Any node can be the new identity of a holder that has left. No two fragments have the same name.
     fn delete(&self, id: SegmentId, fragment: Fragment) -> ShelfCall<'_, ()> {
-        let name = (id, fragment.serial);
-        let there = move |holder: FragmentsClient, context| async move {
-            holder.delete(context, name).await
+        let map = self.map.borrow();
+        let nodes = match map.nodes.get(&fragment.holder) {
+            Some(of) if of.condition != NodeCondition::Revoked => vec![fragment.holder],
+            _ => Vec::from_iter(map.nodes.keys().copied()),
         };
-        Box::pin(async move {
-            match self.call((fragment.holder, SYNC_TIMEOUT), self.local.remove(name), there).await {
-                Err(ShelfError::Missing) => Ok(()),
-                deleted => deleted,
-            }
-        })
+        let deletions =
+            nodes.into_iter().map(move |node| self.delete_at(node, (id, fragment.serial)));
+        Box::pin(async move { join_all(deletions).await.into_iter().collect() })
     }
 
     fn candidates(&self) -> BoxFuture<'_, Vec<Candidate>> {

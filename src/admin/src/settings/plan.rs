@@ -147,7 +147,7 @@ impl Present {
             return Err(Mistake::of(tier, "a tier needs feature level 4"));
         }
         plan.extend(
-            tiers::missing(&self.tiers, wanted)?
+            tiers::missing((&self.tiers, &self.status.map), wanted)?
                 .into_iter()
                 .map(|(tier, text)| (Step::Tier(tier), text)),
         );

@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ministry_types::government::ClusterMap;
 use ministry_types::text::PathText;
 use ministry_types::tiers::{Place, Tier, TierPolicy, Tiers};
 use ministry_types::units::time_text;
 use ministry_types::volumes::VolumeId;
+use ministry_wire::tiers::check_fit;
 use toml::Spanned;
 
 use super::file::{self, Mistake, Settings};
@@ -68,15 +70,25 @@ pub fn entry(tier: &Tier) -> file::Tier {
 }
 
 /// Returns the tiers of a file that the cluster lacks, each with its description.
-pub fn missing(present: &Tiers, wanted: &Settings) -> Result<Vec<(Tier, String)>, Mistake> {
+pub fn missing(
+    (present, map): (&Tiers, &ClusterMap),
+    wanted: &Settings,
+) -> Result<Vec<(Tier, String)>, Mistake> {
     let mut missing = Vec::<(Tier, String)>::new();
     for entry in &wanted.tiers {
         let tier = entry.get_ref().read().map_err(|why| Mistake::of(entry, why))?;
         let earlier = missing.iter().map(|(other, _)| other).find(|other| other.name == tier.name);
         match present.named(&tier.name).map(|(_, other)| other).or(earlier) {
             Some(other) if other.place == tier.place => {}
-            Some(_) => return Err(Mistake::of(entry, "a tier with this name has another place")),
+            Some(_) => {
+                return Err(Mistake::of(
+                    entry,
+                    "a tier with this name has another place: see 'ministryctl tier update'",
+                ));
+            }
             None => {
+                let fit = tier.code().map_or(Ok(()), |code| check_fit(code, map));
+                fit.map_err(|why| Mistake::of(entry, why))?;
                 let text = format!("a new tier {}: {}", tier.name, tier.place);
                 missing.push((tier, text));
             }

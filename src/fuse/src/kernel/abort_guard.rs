@@ -4,13 +4,12 @@
 //! for a reply of its own process, and keeps the device open. Only another process can end that.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-use rustix::fs::{Mode, OFlags};
-use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 use rustix::process::{Signal, set_parent_process_death_signal};
+
+use super::control;
 
 /// Its output is the connection's `abort` file. It needs the signal, because the stuck thread keeps its input open too.
 const SCRIPT: &str = "trap '' HUP INT TERM; trap 'echo 1; exit' USR1; read -r line; echo 1";
@@ -22,14 +21,13 @@ pub struct AbortGuard(Child);
 impl AbortGuard {
     /// `device`: that of the mount, as `major:minor`.
     pub fn start(device: &str) -> io::Result<AbortGuard> {
-        let connection = device.strip_prefix("0:").ok_or(io::ErrorKind::NotFound)?;
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", SCRIPT, "fuse-abort-guard"])
             .env_clear()
             .current_dir("/")
             .process_group(0);
-        shell.stdin(Stdio::piped()).stdout(open_abort(connection)?).stderr(Stdio::null());
+        shell.stdin(Stdio::piped()).stdout(control::open(device, "abort")?).stderr(Stdio::null());
         // SAFETY: the closure makes one system call, and does not allocate.
         unsafe { shell.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::USR1))?)) };
         shell.spawn().map(AbortGuard)
@@ -41,22 +39,4 @@ impl Drop for AbortGuard {
         // This closes its input first.
         let _ = self.0.wait();
     }
-}
-
-/// The open file stays with this connection, even if a later one gets its number.
-fn open_abort(connection: &str) -> rustix::io::Result<OwnedFd> {
-    let (file, flags) = (format!("{connection}/abort"), OFlags::WRONLY | OFlags::CLOEXEC);
-    rustix::fs::open(format!("/sys/fs/fuse/connections/{file}"), flags, Mode::empty()).or_else(
-        |_| {
-            // Containers lack that folder. Root can have it without a mount point.
-            let context = rustix::mount::fsopen("fusectl", FsOpenFlags::FSOPEN_CLOEXEC)?;
-            rustix::mount::fsconfig_create(&context)?;
-            let root = rustix::mount::fsmount(
-                &context,
-                FsMountFlags::FSMOUNT_CLOEXEC,
-                MountAttrFlags::empty(),
-            )?;
-            rustix::fs::openat(root, &file, flags, Mode::empty())
-        },
-    )
 }

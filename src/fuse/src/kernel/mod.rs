@@ -2,8 +2,10 @@
 
 pub mod abort_guard;
 pub(crate) mod arrivals;
+pub(crate) mod background_limit;
 pub(crate) mod capabilities;
 pub mod connection;
+mod control;
 pub(crate) mod convert;
 pub(crate) mod delays;
 pub(crate) mod failure;

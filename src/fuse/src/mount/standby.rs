@@ -19,6 +19,7 @@ use super::{Mount, Place, set_read_ahead};
 use crate::adapter::Adapter;
 use crate::callers::requester::Trust;
 use crate::kernel::arrivals::Arrivals;
+use crate::kernel::background_limit::BackgroundLimit;
 use crate::kernel::capabilities::{self, Tuning};
 use crate::kernel::connection::{self, Connection};
 use crate::kernel::delays::Delays;
@@ -155,7 +156,10 @@ impl Standby {
             timeouts,
             snapshot,
             shared,
-            Arrivals::new(max_background),
+            (
+                Arrivals::new(max_background),
+                BackgroundLimit::new(setup.device.clone(), max_background),
+            ),
         ));
         let profiler = Arc::new(Profiler::default());
         let observer = Observer::new(options, Arc::clone(&profiler));

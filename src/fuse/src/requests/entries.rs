@@ -18,6 +18,7 @@ use crate::requests::service::{MinistryFilesystem, Refuse};
 use crate::requests::snapshots::{ABSENT, Shown};
 use crate::state::kernel_cache::{AtGate, Found};
 use crate::state::moved_directories::Place;
+use crate::state::pages::Occasion;
 use crate::state::snapshot_nodes::Node;
 
 /// The result of a lookup.
@@ -57,7 +58,8 @@ impl MinistryFilesystem {
                     Some(attributes) => attributes,
                     None => adapter.attributes(who, inode, walk).await?,
                 };
-            adapter.pages.revalidate(inode).await;
+            let occasion = if needs_times { Occasion::Stat } else { Occasion::Access };
+            adapter.pages.revalidate(inode, occasion).await;
             if attributes.kind == FileKind::Directory && adapter.timeouts.has_gates() {
                 let passed =
                     Box::pin(adapter.timeouts.pass_gate(inode, call.thread, at_gate)).await;

@@ -244,7 +244,7 @@ impl Adapter {
             self.shared.lose(file.inode(), true);
         }
         self.client.share_locks(&file);
-        self.pages.open(file.inode(), file.flags(), 0);
+        self.pages.open(file.inode(), file.flags(), (0, None));
         let regions = Vec::from_iter(
             state.regions.into_iter().flat_map(|bytes| self.client.open_region(&file, bytes)),
         )

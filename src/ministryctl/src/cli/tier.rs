@@ -20,6 +20,11 @@ Examples:
   ministryctl tier create cloud --bucket s3://files/ministry --endpoint https://s3.example.com
   ministryctl tier create archive --code 4+2")]
     Create(TierCreateArgs),
+    /// Give the bucket of a tier another address. It must be the same bucket, or a fresh copy of it.
+    #[command(
+        after_help = "Examples:\n  ministryctl tier update cloud --endpoint https://storage.example.com"
+    )]
+    Update(TierUpdateArgs),
     /// Say where the quiet files of a directory go. It becomes a volume.
     #[command(after_help = "\
 Examples:
@@ -58,7 +63,13 @@ Examples:
     Prune(TierNameArgs),
     /// Remove a tier that is empty, and that no policy names.
     #[command(after_help = "Examples:\n  ministryctl tier remove cloud")]
-    Remove(TierNameArgs),
+    Remove {
+        #[command(flatten)]
+        tier: TierNameArgs,
+        /// Do not wait for the garbage of a bucket. It stays there, and you can delete it yourself.
+        #[arg(long)]
+        leave_garbage: bool,
+    },
 }
 
 /// `tier create`.
@@ -88,6 +99,23 @@ pub struct TierCreateArgs {
     /// For tests: fewer beats for which garbage stays.
     #[arg(long, hide = true)]
     pub test_beats: Option<u16>,
+}
+
+/// `tier update`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("address").required(true).multiple(true).args(["bucket", "endpoint", "region"])))]
+pub struct TierUpdateArgs {
+    /// The tier.
+    pub name: String,
+    /// The bucket, and the folder in it.
+    #[arg(long, value_name = "s3://NAME/PREFIX")]
+    pub bucket: Option<String>,
+    /// The server of the bucket.
+    #[arg(long, value_name = "URL")]
+    pub endpoint: Option<String>,
+    /// The region of the bucket.
+    #[arg(long)]
+    pub region: Option<String>,
 }
 
 /// `tier set`.

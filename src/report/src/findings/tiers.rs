@@ -48,10 +48,15 @@ pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings)
         if usage.degraded_bytes > 0 {
             let text =
                 format!("{} in the tier {name} lack a fragment", bytes(usage.degraded_bytes));
-            let next = format!(
-                "The fragments are rebuilt, if other nodes have room for them. {RUNBOOKS}/cold-data-damaged.md."
-            );
-            found.add(Urgency::Heals, text, &next, Some("ministryctl tier status".to_owned()));
+            let (urgency, next) = match cold.misfits.get(&id) {
+                Some(why) => (Urgency::Act, format!("Start or add a node, because {why}.")),
+                None => (
+                    Urgency::Heals,
+                    "The fragments are rebuilt, if other nodes have room for them.".to_owned(),
+                ),
+            };
+            let next = format!("{next} {RUNBOOKS}/cold-data-damaged.md.");
+            found.add(urgency, text, &next, Some("ministryctl tier status".to_owned()));
         }
         if let Some(pause) = beats.pause() {
             let next = match pause {

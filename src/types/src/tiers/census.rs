@@ -46,6 +46,8 @@ impl Obstacle {
 pub struct TierUsage {
     /// Records and rows of garbage.
     pub pieces: u64,
+    /// The records among those.
+    pub records: u64,
     /// Bytes of files that are read from it.
     pub cold_bytes: u64,
     /// Bytes of pieces that only snapshots read.
@@ -120,6 +122,7 @@ impl ColdCensus {
         for (id, part) in other.tiers {
             let sum = self.tiers.entry(id).or_default();
             sum.pieces += part.pieces;
+            sum.records += part.records;
             sum.cold_bytes += part.cold_bytes;
             sum.snapshot_bytes += part.snapshot_bytes;
             sum.garbage_bytes += part.garbage_bytes;

@@ -104,6 +104,7 @@ fn add_record(census: &mut ColdCensus, map: &Routing, row: &SegmentRow, flaw: Op
     let Some(tier) = map.tiers.get(segment.tier) else { return };
     let usage = census.tiers.entry(segment.tier).or_default();
     usage.pieces += 1;
+    usage.records += 1;
     usage.stored_bytes += stored_bytes(tier, segment);
     let Some(volume) = row.volume else {
         usage.garbage_bytes += size;

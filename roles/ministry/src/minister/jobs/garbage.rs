@@ -41,6 +41,11 @@ impl Job for Collector<'_> {
             return first.map_or(Ok(Step::Done), |(_, why)| Err(Failure(why)));
         }
         let rest = began.elapsed();
+        // Without its beats, nothing shows that no clone needs the pieces of a removed tier. So they stay where they are.
+        let tiers = Arc::clone(&self.minister.member.context.map.borrow().tiers);
+        for row in page.iter().filter(|row| tiers.has_removed(row.garbage.segment.tier)) {
+            cold.forget(row.inode, row.garbage.segment.id).await?;
+        }
         page.retain(|row| self.is_due(row));
         // A revival can choose a member that still has the record.
         if !page.is_empty() && !cold.is_stored_by_all().await {

@@ -8,10 +8,10 @@ use ministry_types::NodeId;
 use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::tiers::{BeatStep, Tier, TierChange, TierId, Tiers};
+use ministry_types::tiers::{BeatStep, Place, Tier, TierChange, TierId, TierUsage, Tiers};
 use ministry_wire::admin::AdminError;
 use ministry_wire::node::NodeClient;
-use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, check_pruning};
+use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, check_fit, check_pruning};
 
 use super::{AdminService, refused};
 use crate::cold_status;
@@ -41,7 +41,7 @@ impl AdminService {
             TierChange::Create(tier) if tiers.named(&tier.name).is_some_and(|of| of.1 == tier) => {
                 return Ok(false);
             }
-            TierChange::Remove(id) if tiers.get(*id).is_some() && tiers.beats(*id).is_none() => {
+            TierChange::Remove(id) | TierChange::Detach(id) if tiers.has_removed(*id) => {
                 return Ok(false);
             }
             TierChange::Shortage(_)
@@ -52,7 +52,16 @@ impl AdminService {
         }
         match change {
             TierChange::Create(tier) => self.test_place(tier).await?,
-            TierChange::Remove(id) => self.check_empty(*id).await?,
+            TierChange::Relocate(id, bucket) => {
+                let (old, beats) =
+                    tiers.get(*id).zip(tiers.beats(*id)).ok_or("there is no such tier")?;
+                let new = Tier { place: Place::Bucket(bucket.clone()), ..old.clone() };
+                let recognized = self.status.tiering.buckets.recognize(&new, beats).await;
+                recognized.map_err(|why| format!("{} cannot be used: {why}", new.place))?;
+                self.test_place(&new).await?;
+            }
+            TierChange::Remove(id) => self.check_empty(*id, |of| of.pieces).await?,
+            TierChange::Detach(id) => self.check_empty(*id, |of| of.records).await?,
             TierChange::Prune(_) => check_pruning(&self.log.map().borrow())?,
             _ => {}
         }
@@ -62,8 +71,7 @@ impl AdminService {
     async fn test_place(&self, tier: &Tier) -> Result<(), String> {
         let map = Arc::clone(&self.log.map().borrow());
         if let Some(code) = tier.code() {
-            let nodes = map.nodes.values().filter(|of| of.takes_fragments());
-            return code.check_fit(nodes.map(|of| &*of.profile.failure_domain));
+            return check_fit(code, &map);
         }
         let alive = map.nodes.iter().filter(|(_, of)| of.condition == NodeCondition::Alive);
         let tests = Vec::from_iter(alive.map(|(node, _)| self.test_bucket(*node, tier.clone())));
@@ -96,7 +104,7 @@ impl AdminService {
         (node, asked.unwrap_or_else(|_| Err("the node does not answer".to_owned())))
     }
 
-    async fn check_empty(&self, id: TierId) -> Result<(), String> {
+    async fn check_empty(&self, id: TierId, count: fn(&TierUsage) -> u64) -> Result<(), String> {
         let census = cold_status::census(&self.calls).await;
         let census = census.ok_or("a minister has not counted its cold data: try again")?;
         if !self.log.routing().borrow().migrations.is_empty() {
@@ -104,7 +112,7 @@ impl AdminService {
                 "a migration is running, so the pieces cannot be counted: try again".to_owned()
             );
         }
-        match census.tiers.get(&id).map_or(0, |of| of.pieces) {
+        match census.tiers.get(&id).map_or(0, count) {
             0 => Ok(()),
             count => {
                 Err(format!("the tier still has {count} pieces: see 'ministryctl tier status'"))

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ministry_client::{Client, Coverage};
+use ministry_types::cold::is_marked;
 use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::appends::Appends;
 use super::kernel::Kernel;
+use super::reply_filter::ReplyFilter;
 
 /// Number of notifications, and of polls, that a mount has under way.
 pub(super) const CONCURRENCY: u32 = 16;
@@ -32,6 +34,19 @@ const POLL_UNUSED: Duration = Duration::from_secs(3);
 const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 /// Longest wait of a caller that a correction may itself be waiting for.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
+/// Time for which `stat` waits for a correction that may be waiting for a tier.
+const COLD_PATIENCE: Duration = Duration::from_secs(1);
+
+/// The reason to correct the kernel's view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// The kernel is about to get the attributes for `stat`.
+    Stat,
+    /// It is about to get them for a read, a write or a seek.
+    Access,
+    /// It gets no attributes.
+    Unasked,
+}
 
 /// What the files of a mount share.
 #[derive(Debug)]
@@ -80,6 +95,7 @@ struct State {
     /// A program has read or written since then.
     was_used: bool,
     is_closed: bool,
+    replies: ReplyFilter,
 }
 
 impl State {
@@ -107,15 +123,15 @@ impl KernelFile {
     pub fn new(
         context: Arc<Context>,
         inode: InodeId,
-        size: u64,
+        (size, told): (u64, Option<Attributes>),
         pages: Option<Timestamp>,
     ) -> KernelFile {
-        let state =
-            Mutex::new(State { pages, least_size: size, told_size: size, ..State::default() });
+        let replies = ReplyFilter::new(told);
+        let state = State { pages, least_size: size, told_size: size, replies, ..State::default() };
         KernelFile {
             inode,
             context,
-            state,
+            state: Mutex::new(state),
             corrected: Notify::new(),
             wake: Notify::new(),
             appends: Appends::new(size),
@@ -152,11 +168,17 @@ impl KernelFile {
         self.present_coverage() != Coverage::Leased || self.state.lock().poll.is_some()
     }
 
-    /// Records a size in a reply.
-    pub fn told(&self, size: u64) {
-        self.appends.lower(size);
-        let mut state = self.state.lock();
-        (state.least_size, state.told_size) = (state.least_size.min(size), size);
+    /// Records the attributes of a reply that has yet to be sent.
+    pub fn told(&self, now: &Attributes) {
+        self.appends.lower(now.size);
+        let (has_pages, mut state) = (self.has_pages(), self.state.lock());
+        let least_size = state.least_size;
+        (state.least_size, state.told_size) = (least_size.min(now.size), now.size);
+        let is_needless = state.replies.is_needless(now, least_size);
+        drop(state);
+        if let Some(kernel) = self.context.kernel.get().filter(|_| is_needless && has_pages) {
+            kernel.void_replies(self.inode);
+        }
     }
 
     /// Records a short read of pages, which can lower the kernel's size.
@@ -227,18 +249,25 @@ impl KernelFile {
         self.settle_unless_blocked(Instant::now() + PATIENCE).await;
     }
 
-    /// Makes pages and size match the newest known attributes. `in_reply`: the kernel is about to get these.
-    pub async fn revalidate(self: &Arc<Self>, in_reply: bool) {
+    /// Makes pages and size match the newest known attributes.
+    pub async fn revalidate(self: &Arc<Self>, occasion: Occasion) {
+        let mut is_cold = false;
         if let Some((now, coverage)) = self.look() {
+            is_cold = is_marked(now.layout.truncate_sequence());
             let mut state = self.state.lock();
             // Only a reply lowers the size, and a notification would void it. The kernel then drops the pages itself.
-            let shrinks = in_reply && now.size < state.told_size;
+            let shrinks = occasion != Occasion::Unasked && now.size < state.told_size;
             if !shrinks && (now.size > state.least_size || state.is_stale(&now, coverage)) {
                 self.request(&mut state);
             }
         }
         let number = self.state.lock().requested;
-        self.settle(number).await;
+        if !is_cold || occasion != Occasion::Stat {
+            return self.settle(number).await;
+        }
+        while timeout(COLD_PATIENCE, self.settle(number)).await.is_err()
+            && self.state.lock().transfers == 0
+        {}
     }
 
     /// Waits for the requested corrections, but not if they wait for a request in turn.
@@ -391,7 +420,7 @@ impl KernelFile {
                     Err(_) => continue,
                 }
             }
-            self.revalidate(false).await;
+            self.revalidate(Occasion::Unasked).await;
             let mut state = self.state.lock();
             if is_last && !state.has_lapsed {
                 state.poll = None;

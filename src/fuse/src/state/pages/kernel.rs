@@ -1,7 +1,7 @@
-//! The two notifications that correct the kernel's view of a file.
+//! The notifications that correct the kernel's view of a file.
 //!
-//! Both wait for the locks of pages, so for requests that this process has yet to answer. Both also make the kernel
-//! ignore the attributes in replies that are under way.
+//! Those about pages and the size wait for the locks of pages, so for requests that this process has yet to answer. All make
+//! the kernel ignore the attributes in replies that are under way.
 
 use std::io;
 use std::ops::Range;
@@ -46,6 +46,13 @@ impl Kernel {
         let length = i64::try_from(bytes.end).map_or(0, |end| end - offset);
         if let Err(error) = self.notifier.inval_inode(inode_number(inode), offset, length) {
             tracing::debug!(%inode, %error, "cannot invalidate pages");
+        }
+    }
+
+    /// Only makes the kernel ignore the attributes in the replies that are under way. It waits for nothing.
+    pub(super) fn void_replies(&self, inode: InodeId) {
+        if let Err(error) = self.notifier.inval_inode(inode_number(inode), -1, 0) {
+            tracing::debug!(%inode, %error, "cannot invalidate attributes");
         }
     }
 

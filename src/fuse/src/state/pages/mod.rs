@@ -13,6 +13,7 @@ mod appends;
 mod closed;
 mod file;
 mod kernel;
+mod reply_filter;
 mod spill;
 mod twins;
 
@@ -34,6 +35,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use self::closed::ClosedFiles;
+pub(crate) use self::file::Occasion;
 use self::file::{CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON};
 pub(crate) use self::kernel::Kernel;
 pub(crate) use self::twins::CarriedTwins;
@@ -117,14 +119,20 @@ impl Pages {
         notifications.close();
     }
 
-    /// Records an open file, and decides how the kernel accesses it. `size`: the last one that the kernel got.
-    pub(crate) fn open(&self, inode: InodeId, access: OpenFlags, size: u64) -> FopenFlags {
+    /// Records an open file, and decides how the kernel accesses it. `told`: the last size that the kernel got, and
+    /// the present attributes if it has got these.
+    pub(crate) fn open(
+        &self,
+        inode: InodeId,
+        access: OpenFlags,
+        told: (u64, Option<Attributes>),
+    ) -> FopenFlags {
         let (file, needs_twins, has_writer) = {
             let mut files = self.files.lock();
             let open = files.entry(inode).or_insert_with(|| {
                 // Each write would have to drop its pages.
                 let pages = self.closed.lock().take(inode).filter(|_| !access.write);
-                let file = Arc::new(KernelFile::new(Arc::clone(&self.context), inode, size, pages));
+                let file = Arc::new(KernelFile::new(Arc::clone(&self.context), inode, told, pages));
                 Open { file, all: 0, readable: 0, writable: 0, storable: 0, has_twins: false }
             });
             open.all += 1;
@@ -183,14 +191,14 @@ impl Pages {
     /// Records the attributes of a reply.
     pub(crate) fn saw(&self, attributes: &Attributes) {
         if let Some(file) = self.find(attributes.inode) {
-            file.told(attributes.size);
+            file.told(attributes);
         }
     }
 
     /// Corrects the kernel before it gets new attributes. It would compare only size and mtime.
-    pub(crate) async fn revalidate(&self, inode: InodeId) {
+    pub(crate) async fn revalidate(&self, inode: InodeId, occasion: Occasion) {
         if let Some(file) = self.find(inode) {
-            file.revalidate(true).await;
+            file.revalidate(occasion).await;
         }
     }
 
@@ -202,7 +210,7 @@ impl Pages {
         {
             file.drop_pages();
         }
-        file.revalidate(false).await;
+        file.revalidate(Occasion::Unasked).await;
     }
 
     /// Raises the kernel's size to the newest known one.

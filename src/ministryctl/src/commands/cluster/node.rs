@@ -25,7 +25,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 pub async fn drain(global: &Global, args: &NodeDrainArgs) -> Result<(), Failure> {
     let mut access = global.access()?;
     let status = access.status().await?;
-    let (node, map) = (find(&access, &status, &args.node).await?, status.map);
+    let (node, map) = (find(&access, &status, &args.node).await?, &status.map);
     if args.undo
         && map.nodes.get(&node).is_some_and(|entry| entry.condition == NodeCondition::Revoked)
     {
@@ -33,7 +33,14 @@ pub async fn drain(global: &Global, args: &NodeDrainArgs) -> Result<(), Failure>
         return Err(Failure::text(Kind::Usage, text));
     }
     if args.lost {
-        revoke(&mut access, &map, node).await?;
+        let cold = tiers::look(&access, &status).await;
+        revoke(&mut access, map, node).await?;
+        if let Some(why) = cold.ok().and_then(|cold| cold.why_needed(map, node)) {
+            eprintln!(
+                "warning: cold data may need the fragments of this node, because {why}. Keep its disk, and see \
+                 docs/operations/runbooks/cold-data-damaged.md"
+            );
+        }
     }
     set_draining(&mut access, node, !args.undo).await?;
     let out = match args.wait {

@@ -12,13 +12,14 @@ use ministry_types::volumes::VolumeId;
 use serde_json::json;
 
 use crate::cli::Global;
-use crate::cli::tier::{TierCommand, TierCreateArgs, TierNameArgs, TierSetArgs};
+use crate::cli::tier::{TierCommand, TierCreateArgs, TierNameArgs, TierSetArgs, TierUpdateArgs};
 use crate::commands::print;
 
 /// `tier`.
 pub async fn run(global: &Global, command: &TierCommand) -> Result<(), Failure> {
     match command {
         TierCommand::Create(args) => create(global, args).await,
+        TierCommand::Update(args) => update(global, args).await,
         TierCommand::Set(args) => set(global, args).await,
         TierCommand::Apply { volume, wait } => {
             let access = &mut global.access()?;
@@ -54,16 +55,56 @@ pub async fn run(global: &Global, command: &TierCommand) -> Result<(), Failure> 
                 format!("{} {verb} deleted after the waiting time\n", bytes(held))
             })
         }
-        TierCommand::Remove(TierNameArgs { name, dry_run }) => {
-            let access = &mut global.access()?;
-            let (id, _) = tiers::find(access, name).await?;
-            tiers::remove(access, id, *dry_run).await?;
-            let verb = if *dry_run { "can be" } else { "is" };
-            print(global, &json!({ "name": name, "dry_run": dry_run }), |_| {
-                format!("the tier {name} {verb} removed\n")
-            })
+        TierCommand::Remove { tier, leave_garbage } => remove(global, tier, *leave_garbage).await,
+    }
+}
+
+fn bucket_of(tier: &Tier) -> Result<&Bucket, Failure> {
+    match &tier.place {
+        Place::Bucket(bucket) => Ok(bucket),
+        Place::Code(_) => {
+            Err(Failure::text(Kind::Usage, format!("the tier {} is no bucket", tier.name)))
         }
     }
+}
+
+async fn update(global: &Global, args: &TierUpdateArgs) -> Result<(), Failure> {
+    let (access, name) = (&mut global.access()?, &args.name);
+    let (id, tier) = tiers::find(access, name).await?;
+    let old = bucket_of(&tier)?;
+    let new = Bucket::parse(
+        args.bucket.as_ref().unwrap_or(&old.url()),
+        args.endpoint.as_ref().or(old.endpoint.as_ref()).map(String::as_str),
+        Some(args.region.as_ref().unwrap_or(&old.region)),
+    );
+    let new = new.map_err(|why| Failure::text(Kind::Usage, why))?;
+    let out = json!({ "name": name, "place": new.url() });
+    tiers::relocate(access, id, new).await?;
+    print(global, &out, |_| {
+        format!(
+            "the tier {name} has its new address: 'ministryctl tier check {name}' shows whether all is there\n"
+        )
+    })
+}
+
+async fn remove(global: &Global, args: &TierNameArgs, leaves_garbage: bool) -> Result<(), Failure> {
+    let (access, TierNameArgs { name, dry_run }) = (&mut global.access()?, args);
+    let (id, tier) = tiers::find(access, name).await?;
+    if leaves_garbage {
+        bucket_of(&tier)?;
+    }
+    let left = tiers::remove(access, id, leaves_garbage, *dry_run).await?;
+    let verb = if *dry_run { "can be" } else { "is" };
+    print(
+        global,
+        &json!({ "name": name, "dry_run": dry_run, "left_bytes": left }),
+        |_| match left {
+            0 => format!("the tier {name} {verb} removed\n"),
+            _ => {
+                format!("the tier {name} {verb} removed, with {} left in its bucket\n", bytes(left))
+            }
+        },
+    )
 }
 
 async fn create(global: &Global, args: &TierCreateArgs) -> Result<(), Failure> {

@@ -1,0 +1,82 @@
+//! Lifts the kernel's limit on background requests while many of them wait for a tier.
+//!
+//! Read-aheads, write-backs and asynchronous I/O of all files share that limit. Without a free place, no program on the mount
+//! could even start.
+
+use std::time::Duration;
+
+use ministry_client::FileHandle;
+use ministry_types::cold::is_marked;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::control;
+
+/// A request for a cold file counts as stalled after this time.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct BackgroundLimit {
+    device: String,
+    usual: u16,
+    /// The number of stalled requests, and whether the limit is lifted.
+    state: Mutex<(usize, bool)>,
+}
+
+/// A stalled request, until it is dropped.
+struct Stalled<'a>(&'a BackgroundLimit);
+
+impl Drop for Stalled<'_> {
+    fn drop(&mut self) {
+        let (stalled, is_lifted) = &mut *self.0.state.lock();
+        *stalled -= 1;
+        if *stalled == 0 && std::mem::take(is_lifted) {
+            self.0.set(self.0.usual);
+        }
+    }
+}
+
+impl BackgroundLimit {
+    /// `device`: that of the mount, as `major:minor`.
+    pub(crate) fn new(device: String, usual: u16) -> BackgroundLimit {
+        BackgroundLimit { device, usual, state: Mutex::default() }
+    }
+
+    /// Runs a read or write of a file.
+    pub(crate) async fn watch<T>(
+        &self,
+        file: &FileHandle,
+        mut request: impl Future<Output = T> + Unpin,
+    ) -> T {
+        if !file.known().is_some_and(|of| is_marked(of.layout.truncate_sequence())) {
+            return request.await;
+        } else if let Ok(done) = timeout(STALLED_AFTER, &mut request).await {
+            return done;
+        }
+        let _stalled = self.stall();
+        request.await
+    }
+
+    fn stall(&self) -> Stalled<'_> {
+        let (stalled, is_lifted) = &mut *self.state.lock();
+        *stalled += 1;
+        if *stalled > usize::from(self.usual / 4) && !std::mem::replace(is_lifted, true) {
+            self.set(u16::MAX);
+        }
+        Stalled(self)
+    }
+
+    /// For a plain user, the kernel lowers the number to its own limit.
+    fn set(&self, limit: u16) {
+        for (name, value) in
+            [("max_background", limit), ("congestion_threshold", limit - limit / 4)]
+        {
+            let written = control::open(&self.device, name)
+                .and_then(|file| Ok(rustix::io::write(file, value.to_string().as_bytes())?));
+            if let Err(error) = written {
+                tracing::warn!(%error, name, "cannot change a limit of the kernel, so mappings of hot files may wait for a tier");
+            }
+        }
+    }
+}
