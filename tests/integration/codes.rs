@@ -113,6 +113,23 @@ fn the_fragments_of_a_dead_node_are_rebuilt_and_its_old_ones_are_deleted() {
 }
 
 #[test]
+fn a_check_that_misses_a_holder_does_not_read_the_tier_at_each_beat() {
+    let (mut cluster, _) = start(Plan::default(), QUICK, 24 * SEGMENT);
+    let dead = holder(&cluster);
+    cluster.kill_node(dead);
+    tier(&cluster, "check archive --read").fails();
+    // Only a reading would find this.
+    let paths = Vec::from_iter(
+        fragments(&cluster).into_iter().filter(|of| !of.starts_with(cluster.data(dead))),
+    );
+    for path in &paths {
+        File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
+    }
+    std::thread::sleep(Duration::from_secs(4));
+    assert_eq!(status(&cluster)["unreadable_bytes"], 0);
+}
+
+#[test]
 fn a_node_leaves_only_without_fragments() {
     let (mut cluster, bytes) = start(Plan::default(), QUICK, 12 * SEGMENT);
     let node = |verb: &str, node: usize| {
@@ -176,6 +193,25 @@ fn the_old_fragments_of_a_new_identity_are_deleted_when_they_are_replaced() {
 }
 
 #[test]
+fn a_deletion_meets_a_disk_that_returns_soon_under_another_identity() {
+    let (mut cluster, _) = start(Plan::default(), QUICK, 12 * SEGMENT);
+    let node = holder(&cluster);
+    let before = held_by(&cluster, node);
+    cluster.kill_node(node);
+    cluster
+        .ctl(&["--timeout", "120s", "node", "drain", cluster.id(node), "--wait"])
+        .within(PATIENCE)
+        .ok();
+    // So the deletions reach all other nodes before this one is back.
+    cluster.ctl(&["node", "drain", cluster.id(node), "--lost"]).ok();
+    fs::remove_file(cluster.mount(0).join("file")).unwrap();
+    wait::until_true(PATIENCE, "the others have deleted", || fragments(&cluster) == before);
+    let (stored, other) = (cluster.data(node).join("chunks/fragments"), cluster.members(1)[0]);
+    Program::new("cp").arg("-a").arg(stored).arg(cluster.data(other).join("chunks")).ok();
+    wait::until_true(PATIENCE, "its disk is emptied", || held_by(&cluster, other).is_empty());
+}
+
+#[test]
 fn the_old_fragments_of_a_new_identity_stay_while_a_piece_needs_them() {
     let (mut cluster, bytes) = start(Plan::default(), "--test-segment-bytes 262144", SEGMENT);
     let node = holder(&cluster);
@@ -208,6 +244,11 @@ fn a_code_without_enough_nodes_is_named_and_the_disk_of_a_lost_node_still_helps(
     wait::until_true(PATIENCE, "it is unreadable", || {
         status(&cluster)["unreadable_bytes"] == SEGMENT
     });
+    let (spare, copy) = (members[1], cluster.scratch().join("copy"));
+    let salvage = Program::new("cp").arg("-a").arg(own[0].ancestors().nth(2).unwrap());
+    salvage.arg(cluster.data(spare).join("chunks")).ok();
+    cluster.ctl(&["--timeout", "60s", "get", ":/file"]).arg(&copy).within(PATIENCE).ok();
+    assert!(fs::read(copy).unwrap() == bytes);
     let ended = cluster.ctl(&["node", "drain", cluster.id(lost), "--lost"]).run();
     assert!(
         ended.status.success() && ended.err.contains("would lack more than 2 nodes"),
@@ -221,12 +262,6 @@ fn a_code_without_enough_nodes_is_named_and_the_disk_of_a_lost_node_still_helps(
         .unwrap();
     let ended = cluster.ctl(&["settings", "apply", "--dry-run"]).arg(&settings).fails();
     assert!(ended.err.contains("needs 6 storage nodes"), "{ended}");
-    held_by(&cluster, away[0]).iter().for_each(|path| fs::remove_file(path).unwrap());
-    let copy = Program::new("cp").arg("-a").arg(own[0].ancestors().nth(2).unwrap());
-    copy.arg(cluster.data(away[0]).join("chunks")).ok();
-    let copy = cluster.scratch().join("copy");
-    cluster.ctl(&["--timeout", "60s", "get", ":/file"]).arg(&copy).within(PATIENCE).ok();
-    assert!(fs::read(copy).unwrap() == bytes);
 }
 
 #[test]
@@ -239,6 +274,7 @@ fn a_revival_names_the_cold_data_that_it_loses() {
     let ended = revive.within(PATIENCE).fails();
     assert!(ended.out.contains("the tier archive: EVEN OLD FILES"), "{ended}");
     assert!(ended.err.contains("of cold data cannot be read"), "{ended}");
+    assert_eq!(status(&cluster)["paused"], "the cluster was revived");
 }
 
 #[test]

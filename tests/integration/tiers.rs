@@ -373,6 +373,75 @@ pages.flush()"#;
 }
 
 #[test]
+fn the_kernel_learns_each_cut_of_a_mapped_cold_file() {
+    const ROUNDS: &str = r#"
+import mmap, os, sys, threading
+for _ in range(30):
+    file = os.open("0", os.O_RDWR)
+    pages = mmap.mmap(file, 0, prot=mmap.PROT_READ)
+    os.pwrite(file, bytes(5000), len(pages))
+    os.truncate(sys.argv[1], len(pages))
+    pages[0]
+    start = threading.Barrier(3)
+    looks = [threading.Thread(target=lambda: (start.wait(), os.fstat(file))) for _ in range(3)]
+    [look.start() for look in looks]
+    [look.join() for look in looks]
+    assert os.lseek(file, 0, os.SEEK_END) == len(pages)
+    pages.close()
+    os.close(file)"#;
+    let (_bucket, mut cluster) = start();
+    let (top, other) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    write_files(&top, 1);
+    cool_all(&cluster, "cloud");
+    Program::new("python3")
+        .args(["-c", ROUNDS])
+        .arg(other.join("0"))
+        .dir(&top)
+        .within(PATIENCE)
+        .ok();
+}
+
+#[test]
+fn many_waiting_reads_of_pages_and_snapshots_hold_up_no_hot_file() {
+    /// Its arguments are another mount, and a file that it creates when the hot files have worked.
+    const READS: &str = r#"
+import mmap, os, subprocess, sys, threading, time
+other, null = sys.argv[1], os.open("/dev/null", os.O_WRONLY)
+hot = mmap.mmap(os.open("hot", os.O_RDONLY), 0, prot=mmap.PROT_READ)
+assert hot[0] == 0
+for name in range(20):
+    threading.Thread(target=os.sendfile, args=(null, os.open(str(name), os.O_RDONLY), 0, 1)).start()
+time.sleep(2)
+for name in range(20):
+    os.chmod(f"{other}/{name}", 0o600)
+os.pwrite(os.open(f"{other}/hot", os.O_WRONLY | os.O_SYNC), b"\1", 0)
+while hot[0] == 0:
+    time.sleep(0.1)
+fio = subprocess.Popen("fio --name=n --filename=.snapshots/s/0 --readonly --rw=randread --direct=1 --ioengine=libaio "
+                       "--bs=512 --iodepth=300 --io_size=150k", shell=True)
+time.sleep(3)
+subprocess.run("cp /bin/true program && ./program", shell=True, check=True)
+assert fio.poll() is None
+open(sys.argv[2], "w")
+assert fio.wait() == 0"#;
+    let (mut bucket, mut cluster) = start();
+    let (top, other) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    write_files(&top, 20);
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    cluster.ctl(&["snapshot", "create", ":/", "s"]).ok();
+    fs::write(top.join("hot"), [0; SEGMENT]).unwrap();
+    bucket.gateway.signal(libc::SIGSTOP);
+    let sign = cluster.scratch().join("sign");
+    let reads = Program::new("python3").args(["-c", READS]).args([&other, &sign]).dir(&top);
+    std::thread::scope(|scope| {
+        scope.spawn(|| reads.within(PATIENCE).ok());
+        wait::until_true(PATIENCE / 3, "hot files work", || sign.exists());
+        bucket.gateway.signal(libc::SIGCONT);
+    });
+}
+
+#[test]
 fn a_bucket_gets_another_address_and_is_removed_after_its_end() {
     let (mut bucket, mut cluster) = start();
     let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
@@ -446,8 +515,15 @@ fn the_beat_of_a_clone_stops_all_deletions_until_a_claim() {
     wait::until_true(PATIENCE, "the pause", || status(&cluster)["paused"].is_string());
     Program::script("rm 0 1").dir(cluster.mount(0)).ok();
     wait::until_true(PATIENCE, "garbage", || status(&cluster)["garbage_bytes"] == 2 * SEGMENT);
+    write_files(cluster.mount(0), 1);
+    let beats = bucket.list("/beats/");
     std::thread::sleep(Duration::from_secs(5));
     assert_eq!(bucket.list("/pieces/").len(), 2);
+    // The clone must notice this cluster too.
+    wait::until_true(PATIENCE, "a beat", || {
+        bucket.list("/beats/").iter().any(|of| !beats.contains(of))
+    });
+    fs::remove_file(cluster.mount(0).join("0")).unwrap();
     assert!(cluster.ctl(&["doctor"]).ok().contains("ministryctl tier claim cloud"));
     tier(&cluster, "claim cloud").ok();
     wait::until_true(PATIENCE, "the tier is empty", || bucket.list("/pieces/").is_empty());

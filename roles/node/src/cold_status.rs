@@ -10,7 +10,8 @@ use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::{ColdCensus, TierId};
 use ministry_types::{MinistryId, NodeId};
 use ministry_wire::node::NodeClient;
-use ministry_wire::tiers::{ColdStatus, check_fit};
+use ministry_wire::tiers::ColdStatus;
+use tokio::time::timeout;
 
 use crate::node_calls::NodeCalls;
 use crate::status::StatusSource;
@@ -32,11 +33,25 @@ pub(crate) async fn take(source: &StatusSource) -> ColdStatus {
             .into_iter()
             .for_each(|(id, why)| _ = failures.entry(id).or_default().insert(node, why));
     }
-    let map = Arc::clone(&source.calls.map.borrow());
-    let misfits =
-        tiers.iter().filter_map(|(id, tier, _)| Some((id, check_fit(tier.code()?, &map).err()?)));
-    let misfits = misfits.collect();
+    let misfits = misfits(source, census.as_ref()).await;
     ColdStatus { tiers, census, failures, misfits }
+}
+
+/// Says for each degraded code why it cannot be repaired.
+async fn misfits(source: &StatusSource, census: Option<&ColdCensus>) -> BTreeMap<TierId, String> {
+    let (government, mut found) = (source.log.government(), BTreeMap::new());
+    let degraded = census.iter().flat_map(|of| &of.tiers).filter(|(_, of)| of.degraded_bytes > 0);
+    for id in Vec::from_iter(degraded.map(|(id, _)| *id)) {
+        let Some((tier, code)) = government.tiers().get(id).and_then(|of| Some((of, of.code()?)))
+        else {
+            continue;
+        };
+        let asked = timeout(ATTEMPT_TIMEOUT / 4, source.tiering.pieces.holders.candidates()).await;
+        let Ok(mut nodes) = asked else { break };
+        nodes.retain(|of| of.spare_room >= tier.segment_bytes);
+        found.extend(code.check_fit(nodes.iter().map(|of| &*of.domain)).err().map(|why| (id, why)));
+    }
+    found
 }
 
 /// Other findings name a node that does not answer.

@@ -147,3 +147,18 @@ impl Shelf for BucketShelf {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_code_makes_a_piece_missing() {
+        let is_missing = |code: &str| {
+            let source = format!("status code: 404 Not Found: {code}").into();
+            failure(&object_store::Error::NotFound { path: "NoSuchKey".to_owned(), source })
+                == ShelfError::Missing
+        };
+        assert_eq!(["NoSuchKey", "NoSuchBucket", ""].map(is_missing), [true, false, false]);
+    }
+}

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ministry_types::NodeId;
-use ministry_types::cold::{Fragment, SegmentId};
+use ministry_types::cold::{Fragment, HolderRoom, SegmentId};
 use ministry_types::tiers::Code;
 
 use crate::{ShelfCall, ShelfError};
@@ -19,7 +19,7 @@ pub trait Holders: Send + Sync {
     /// Returns these bytes of a fragment, as far as it has them.
     fn get(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes>;
 
-    /// As [`Holders::get`]. If the holder has left the cluster, it looks for the fragment at the other nodes.
+    /// As [`Holders::get`]. If the holder is down or has left the cluster, it looks for the fragment at the other nodes.
     fn search(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
         self.get(id, fragment, bytes)
     }
@@ -33,8 +33,8 @@ pub trait Holders: Send + Sync {
     /// Returns the nodes that take new fragments.
     fn candidates(&self) -> BoxFuture<'_, Vec<Candidate>>;
 
-    /// Returns the bytes that file data may still use at a node, if that is known.
-    fn room(&self, _node: NodeId) -> BoxFuture<'_, Option<u64>> {
+    /// Returns the free space of a node, if that is known.
+    fn room(&self, _node: NodeId) -> BoxFuture<'_, Option<HolderRoom>> {
         Box::pin(ready(None))
     }
 
@@ -51,6 +51,8 @@ pub struct Candidate {
     pub domain: String,
     /// The bytes that it has for them.
     pub room: u64,
+    /// See [`HolderRoom::spare_bytes`].
+    pub spare_room: u64,
 }
 
 /// Chooses the holder of one further fragment, beside those that are `taken` with their domains. The chance of a node follows its

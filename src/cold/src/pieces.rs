@@ -91,17 +91,20 @@ impl Pieces {
         Striped { holders: &*self.holders, threads: &self.threads, code, segment }
     }
 
-    /// Chooses so many further holders for a piece, beside those that stay. A bucket needs none.
+    /// Chooses so many further holders for a piece, beside those that stay. A bucket needs none. `can_wait`: the fragments take
+    /// only spare room.
     pub fn place<'a>(
         &'a self,
         tier: &'a Tier,
         staying: &'a [NodeId],
         count: usize,
+        can_wait: bool,
     ) -> ShelfCall<'a, Vec<NodeId>> {
         Box::pin(async move {
             let Some(code) = tier.code() else { return Ok(Vec::new()) };
             let mut candidates = self.holders.candidates().await;
-            candidates.retain(|of| of.room >= tier.segment_bytes);
+            candidates
+                .retain(|of| tier.segment_bytes <= if can_wait { of.spare_room } else { of.room });
             let known =
                 staying.iter().map(|node| (*node, self.holders.domain(*node).unwrap_or_default()));
             let mut taken = Vec::from_iter(known);

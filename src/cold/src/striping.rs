@@ -1,6 +1,6 @@
 //! Stores one coded piece at its holders, and reads it from those that answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -118,9 +118,7 @@ impl Striped<'_> {
         let hull = hull.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
         let decoded = match &hull {
             Some(hull) => {
-                let failed = failed
-                    .filter_map(|((place, _), of)| Some((*place, of.as_ref().err()?.clone())));
-                self.decode(hull.clone(), failed.collect()).await?
+                self.decode(hull.clone(), failed.map(|((place, _), _)| *place).collect()).await?
             }
             None => BTreeMap::new(),
         };
@@ -139,12 +137,12 @@ impl Striped<'_> {
     async fn decode(
         &self,
         blocks: Range<u64>,
-        mut failed: BTreeMap<usize, ShelfError>,
+        failed: BTreeSet<usize>,
     ) -> Result<BTreeMap<usize, Vec<u8>>, ShelfError> {
         let (code, mut shards) = (self.code, BTreeMap::new());
         let others = self.segment.stripe.fragments.iter().enumerate();
         let mut reads = FuturesUnordered::from_iter(
-            others.filter(|(place, _)| !failed.contains_key(place)).map(|(place, fragment)| {
+            others.filter(|(place, _)| !failed.contains(place)).map(|(place, fragment)| {
                 let read = self.read(*fragment, blocks.clone());
                 async move { (place, read.await) }
             }),
@@ -152,13 +150,8 @@ impl Striped<'_> {
         while shards.len() < code.data.into() {
             match reads.next().await {
                 Some((place, Ok(shard))) => _ = shards.insert(place, shard),
-                Some((place, Err(error))) => _ = failed.insert(place, error),
-                None if failed.values().any(|error| *error == ShelfError::Missing) => {
-                    return self.salvage(blocks).await;
-                }
-                None => {
-                    return Err(failed.pop_first().map_or(ShelfError::Missing, |(_, error)| error));
-                }
+                Some((_, Err(_))) => {}
+                None => return self.salvage(blocks).await,
             }
         }
         drop(reads);

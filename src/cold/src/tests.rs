@@ -63,7 +63,12 @@ impl Holders for Nodes {
     fn candidates(&self) -> BoxFuture<'_, Vec<Candidate>> {
         let of = |number: u8| {
             let room = [0, 1 << 30, 1 << 40][usize::from(number % 3)];
-            Candidate { node: node(number), domain: self.domain(node(number)).unwrap(), room }
+            Candidate {
+                node: node(number),
+                domain: self.domain(node(number)).unwrap(),
+                room,
+                spare_room: room & (1 << 40),
+            }
         };
         Box::pin(ready((0..18).map(of).collect()))
     }
@@ -210,22 +215,30 @@ async fn holders_that_are_away_make_a_reader_wait() {
 }
 
 #[tokio::test]
-async fn a_parity_that_is_not_kept_fails_the_put() {
+async fn a_parity_that_is_not_kept_fails_the_put_and_the_repair() {
     let coded = Coded::new("4+2", 16, Nodes { careless: Some(node(5)), ..Nodes::default() });
     assert!(coded.put().await.is_err());
+    let (Coded { pieces, tier, segment, .. }, code) = (&coded, coded.tier.code().unwrap());
+    let shard = pieces.rebuild((tier, code), (FILE, segment)).await.unwrap().remove(5);
+    for holder in [5, 6] {
+        let new = Fragment { holder: node(holder), serial: 9 };
+        assert_eq!(pieces.restore(code, segment, new, shard.clone()).await.is_ok(), holder == 6);
+    }
 }
 
 #[tokio::test]
 async fn holders_differ_and_have_room_and_no_domain_has_more_than_the_parity() {
     let Coded { pieces, tier, .. } = Coded::new("4+2", 1, Nodes::default());
     for _ in 0..100 {
-        let mut chosen = pieces.place(&tier, &[node(1)], 5).await.unwrap();
+        let mut chosen = pieces.place(&tier, &[node(1)], 5, false).await.unwrap();
         chosen.push(node(1));
         let numbers = BTreeSet::from_iter(chosen.iter().map(|node| node.0[0]));
         assert_eq!(Vec::from_iter(numbers.iter().map(|number| number / 6)), [0, 0, 1, 1, 2, 2]);
         assert!(numbers.iter().all(|number| number % 3 != 0));
     }
-    assert!(pieces.place(&tier, &[], 7).await.is_err());
+    assert!(pieces.place(&tier, &[], 7, false).await.is_err());
+    let spare = pieces.place(&tier, &[], 6, true).await.unwrap();
+    assert!(spare.iter().all(|node| node.0[0] % 3 == 2), "{spare:?}");
 }
 
 /// Another version of the library must compute the same parity.

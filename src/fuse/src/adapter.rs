@@ -111,7 +111,7 @@ pub(crate) struct Adapter {
     pub(crate) snapshots: SnapshotNodes,
     pub(crate) shared: Arc<SharedState>,
     pub(crate) arrivals: Arc<Arrivals>,
-    background_limit: BackgroundLimit,
+    pub(crate) background_limit: BackgroundLimit,
     pub(crate) changed_names: ChangedNames,
 }
 
@@ -345,7 +345,10 @@ impl Adapter {
     ) -> Result<Vec<Bytes>, Failure> {
         let _background = self.arrivals.background(fills_pages);
         if self.snapshots.find(inode).is_some() {
-            return Box::pin(self.read_node(number, offset, size)).await;
+            return self
+                .background_limit
+                .watch(None, Box::pin(self.read_node(number, offset, size)))
+                .await;
         }
         let open = self.open_file(inode, number, false)?;
         if fills_pages {
@@ -360,7 +363,7 @@ impl Adapter {
                 false => self.pages.read(&open.file, offset, size as usize).await,
             }
         });
-        Ok(self.background_limit.watch(&open.file, read).await?)
+        Ok(self.background_limit.watch(Some(&open.file), read).await?)
     }
 
     /// Records that the kernel gets pages through a handle.
@@ -406,7 +409,7 @@ impl Adapter {
         let failed = |_: &FsError| open.has_failed_write.store(true, Ordering::Relaxed);
         let written = if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
             let write = pin!(self.pages.write_back(&file, offset, data));
-            self.background_limit.watch(&file, write).await?
+            self.background_limit.watch(Some(&file), write).await?
         } else {
             // Only direct I/O names a lock owner.
             let is_cached = !flags.contains(WriteFlags::FUSE_WRITE_LOCKOWNER);
@@ -414,7 +417,7 @@ impl Adapter {
                 self.note_pages(inode, number);
             }
             let write = pin!(self.pages.write(&file, offset, data, is_cached, &self.arrivals));
-            self.background_limit.watch(&file, write).await.inspect_err(failed)?
+            self.background_limit.watch(Some(&file), write).await.inspect_err(failed)?
         };
         if status.synchronous {
             self.client.fsync(&file, false).await.inspect_err(failed)?;

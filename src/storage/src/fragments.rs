@@ -8,12 +8,14 @@
 use std::io;
 use std::sync::Arc;
 
-use ministry_types::cold::SegmentId;
+use ministry_types::cold::{HolderRoom, SegmentId};
 
 use crate::Disk;
 
 /// The folder of the fragments, in that of the chunk store.
 const TOP: &str = "fragments";
+/// Moves of fragments leave one part in so many of a disk to the programs, beside its reserve.
+const KEPT_PART: u64 = 10;
 
 /// See the module.
 #[derive(Debug, Clone)]
@@ -78,8 +80,30 @@ impl FragmentStore {
         if self.disk.exists(&folder(id))? { self.disk.sync_dir(&folder(id)) } else { Ok(()) }
     }
 
-    /// Returns the bytes that new fragments may use.
-    pub fn room(&self) -> io::Result<u64> {
-        Ok(self.disk.usage()?.available_for_files())
+    /// Returns the space that new fragments may use.
+    pub fn room(&self) -> io::Result<HolderRoom> {
+        let usage = self.disk.usage()?;
+        let bytes = usage.available_for_files();
+        Ok(HolderRoom { bytes, spare_bytes: bytes.saturating_sub(usage.total / KEPT_PART) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MemoryDisk;
+
+    #[test]
+    fn a_fragment_outlasts_a_loss_of_power_and_leaves_the_reserve() {
+        let disk = MemoryDisk::default();
+        disk.set_capacity(Some(10 << 20));
+        disk.keep_reserve();
+        let (store, id) = (|| FragmentStore::new(Arc::new(disk.clone())), SegmentId([1; 16]));
+        let bytes = vec![7; store().room().unwrap().bytes as usize - (64 << 10)];
+        store().write((id, 0), 0, &bytes, true).unwrap();
+        let refused = store().write((id, 1), 0, &bytes[..128 << 10], true).unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::StorageFull);
+        disk.crash(None);
+        assert!(store().read((id, 0), 0, bytes.len()).unwrap() == Some(bytes));
     }
 }

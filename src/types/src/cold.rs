@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::BLOCK_BYTES;
 use crate::tiers::TierId;
 use crate::{ChunkNumber, InodeId, NodeId, TruncateMark};
-pub use stripe::{Fragment, Stripe, StripeStep};
+pub use stripe::{Fragment, HolderRoom, Stripe, StripeStep};
 
 /// The bit in the truncate sequence of a *marked* file, which can have cold segments. It stays set.
 pub const MARKED: u64 = 1 << 63;

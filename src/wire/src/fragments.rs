@@ -3,7 +3,7 @@
 //! It has its own connections, so that its large messages delay no ping.
 
 use bytes::Bytes;
-use ministry_types::cold::SegmentId;
+use ministry_types::cold::{HolderRoom, SegmentId};
 use serde::{Deserialize, Serialize};
 
 /// The most bytes in one message.
@@ -41,6 +41,6 @@ pub trait Fragments {
     /// Deletes a fragment durably, if it exists.
     async fn delete(name: FragmentName) -> Result<(), FragmentError>;
 
-    /// Returns the bytes that new fragments may use.
-    async fn room() -> Result<u64, FragmentError>;
+    /// Returns the space that new fragments may use.
+    async fn room() -> Result<HolderRoom, FragmentError>;
 }

@@ -22,7 +22,7 @@ pub struct ColdStatus {
     pub census: Option<ColdCensus>,
     /// Why nodes cannot use a tier.
     pub failures: BTreeMap<TierId, BTreeMap<NodeId, String>>,
-    /// The codes for which too few nodes take fragments, each with the reason. Nothing of them cools or is repaired.
+    /// The degraded codes for whose repair too few nodes answer and have room, each with the reason.
     pub misfits: BTreeMap<TierId, String>,
 }
 

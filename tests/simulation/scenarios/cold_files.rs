@@ -1,5 +1,6 @@
 //! A sparse file with segments of the real size cools, meets a faulty tier, and is removed while that is down.
-//! Two more files are written at the edges of a cooling: during its copy, and just before a cold segment.
+//! Two more files are written at the edges of a cooling: during its copy, and just before a cold segment. A coded one is repaired
+//! and removed while a clerk is down.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,9 +11,14 @@ use bytes::Bytes;
 use ministry_client::{Caching, Client, FileHandle, OpenFlags};
 use ministry_roles::cold::Item;
 use ministry_roles::government::Order;
-use ministry_types::cold::Stage;
+use ministry_storage::Disk;
+use ministry_storage::fragments::fragment_path;
+use ministry_types::cold::{Fragment, Stage};
+use ministry_types::government::NodeCondition;
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES};
-use ministry_types::tiers::{Rhythm, SEGMENT_BYTES, Tier, TierChange, TierId, TierPolicy};
+use ministry_types::tiers::{
+    Check, Code, Place, Rhythm, SEGMENT_BYTES, Tier, TierChange, TierId, TierPolicy,
+};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{FsError, InodeId, MinistryId};
 
@@ -20,6 +26,7 @@ use super::programs::{
     RECOVERS, ask_operator, call, minister, president, start_with, until_working,
 };
 use crate::clients::me;
+use crate::fragments::Disks;
 use crate::run::Run;
 use crate::world::node_count;
 use crate::{tier, trace};
@@ -128,7 +135,8 @@ pub fn play(run: &mut Run) -> Option<()> {
     write_without_tier(run, inode)?;
     remove_without_tier(run, inode)?;
     write_while_copying(run)?;
-    write_up_to_cold_segment(run)
+    write_up_to_cold_segment(run)?;
+    delete_without_clerk(run, rhythm)
 }
 
 /// The master of a segment gets a wrong block with a right checksum.
@@ -139,12 +147,16 @@ fn mislead_master(run: &Run, inode: InodeId) -> Option<()> {
     run.world.chunks(master).write_as_is(object, offset, &[7; BLOCK_BYTES], None).ok().map(drop)
 }
 
-/// A revival could choose a clerk that lacks the record, so the replicas keep their data.
-fn cool_without_clerk(run: &mut Run, inode: InodeId) -> Option<()> {
+/// Returns a member of the ministry that leads nothing.
+fn clerk(run: &Run) -> Option<usize> {
     let leaders = [minister(run, MinistryId::ROOT), president(run)?];
     let members = run.map().ministries[&MinistryId::ROOT].members.iter();
-    let clerk =
-        members.filter_map(|node| run.world.number(*node)).find(|node| !leaders.contains(node))?;
+    members.filter_map(|node| run.world.number(*node)).find(|node| !leaders.contains(node))
+}
+
+/// A revival could choose a clerk that lacks the record, so the replicas keep their data.
+fn cool_without_clerk(run: &mut Run, inode: InodeId) -> Option<()> {
+    let clerk = clerk(run)?;
     run.world.slow_disk(clerk, Some(5_000));
     let has = |run: &Run, is_released| {
         tier::records(run, inode).iter().any(|of| of.stage == Stage::Cold { is_released })
@@ -162,7 +174,7 @@ fn cool(run: &mut Run, inode: InodeId) -> Option<()> {
     };
     run.until("the file is cold", RECOVERS, is_cold).then_some(())?;
     let stored = (0..node_count()).map(|node| run.world.disk(node)).map(|disk| {
-        let usage = ministry_storage::Disk::usage(disk).expect("a disk in memory knows its usage");
+        let usage = disk.usage().expect("a disk in memory knows its usage");
         usage.total - usage.available
     });
     require(stored.sum::<u64>() < 2 * MIB, "the replicas have not freed the cold data")?;
@@ -311,4 +323,48 @@ fn write_up_to_cold_segment(run: &mut Run) -> Option<()> {
         view.open(&me(), inode, OpenFlags::READ).await?.read(start, 2 * MIB as usize).await
     })?;
     require(found == vec![1; 2 * MIB as usize], "a snapshot shows the hole of a cold segment")
+}
+
+/// Such a clerk would also read a fragment that is replaced, and a piece whose record is dropped.
+fn delete_without_clerk(run: &mut Run, rhythm: Rhythm) -> Option<()> {
+    let tier = Tier { rhythm, ..Tier::new("archive", Place::Code(Code { data: 2, parity: 2 })) };
+    let (id, after) = (TierId(2), Duration::from_secs(1));
+    let policy = TierPolicy::Cool { tier: id, after, is_early_when_full: false };
+    for change in [TierChange::Create(tier), TierChange::SetPolicy(VolumeId::ROOT, Some(policy))] {
+        run.world.order(&Order::Tier(change));
+        run.steps(200).then_some(())?;
+    }
+    let inode = create(run, b"coded")?;
+    fill(run, inode, 0..MIB, 1)?;
+    until_stage(run, inode, 1, Stage::Cold { is_released: true })?;
+    let (clerk, record) = (clerk(run)?, tier::records(run, inode).pop()?);
+    let damaged = *record.stripe.fragments.iter().find(|of| of.holder != run.world.id(clerk))?;
+    let (disks, path) = (Disks::of(&run.world), fragment_path(record.id, damaged.serial));
+    require(disks.disk(damaged.holder)?.damage(&path, 7, 1), "a fragment is missing")?;
+    run.world.crash_node(clerk, true);
+    run.until("the clerk is down", RECOVERS, |run| {
+        run.map().nodes[&run.world.id(clerk)].condition == NodeCondition::Down
+    })
+    .then_some(())?;
+    run.world.order(&Order::Tier(TierChange::Check(Check { tier: id, reads: true })));
+    let is_replaced = |run: &Run| {
+        tier::records(run, inode).iter().all(|of| !of.stripe.fragments.contains(&damaged))
+    };
+    run.until("a fragment is replaced", RECOVERS, is_replaced).then_some(())?;
+    run.steps(1_500).then_some(())?;
+    call(run, |client| async move { client.unlink(&me(), InodeId::ROOT, b"coded").await })?;
+    run.until("a record is dropped", RECOVERS, |run| tier::records(run, inode).is_empty())
+        .then_some(())?;
+    run.steps(4_000).then_some(())?;
+    let is_stored = |of: &Fragment| {
+        disks.disk(of.holder).is_some_and(|disk| {
+            disk.exists(&fragment_path(record.id, of.serial)).is_ok_and(|is| is)
+        })
+    };
+    require(record.stripe.fragments.iter().all(is_stored), "a clerk names a deleted fragment")?;
+    run.world.start_node(clerk);
+    run.until("the fragments are deleted", RECOVERS, |_| {
+        !record.stripe.fragments.iter().any(is_stored)
+    })
+    .then_some(())
 }

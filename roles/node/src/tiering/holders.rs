@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use ministry_transport::{Peers, Service, Target};
 use ministry_types::NodeId;
-use ministry_types::cold::{Fragment, SegmentId};
+use ministry_types::cold::{Fragment, HolderRoom, SegmentId};
 use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
@@ -29,6 +29,8 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 const ROOMS_KEPT_FOR: Duration = Duration::from_secs(1);
 /// Time for which a node gets hardly any fragments after it has failed to store one.
 const AVOIDED_FOR: Duration = Duration::from_mins(10);
+/// Time after which a node that has given up its identity is in the map with its new one.
+const REJOINS_WITHIN: Duration = Duration::from_secs(30);
 /// The whole blocks that fit into a message.
 const PART_BYTES: u64 = PART_BYTES_MAX / FRAGMENT_BLOCK_BYTES * FRAGMENT_BLOCK_BYTES;
 
@@ -40,6 +42,8 @@ pub(super) struct NodeHolders {
     local: LocalFragments,
     /// When each node has last failed to store a fragment.
     failed: parking_lot::Mutex<BTreeMap<NodeId, Instant>>,
+    /// When each holder was first found to have left.
+    departed: parking_lot::Mutex<BTreeMap<NodeId, Instant>>,
     candidates: Mutex<Option<(Instant, Vec<Candidate>)>>,
 }
 
@@ -62,6 +66,7 @@ impl NodeHolders {
             map,
             local,
             failed: Default::default(),
+            departed: Default::default(),
             candidates: Mutex::default(),
         }
     }
@@ -110,8 +115,8 @@ impl NodeHolders {
         let mut failed = self.failed.lock();
         failed.retain(|_, at| at.elapsed() < AVOIDED_FOR);
         // It is still chosen where no other node fits.
-        let room = if failed.contains_key(&node) { room.min(SEGMENT_BYTES) } else { room };
-        Some(Candidate { node, domain, room })
+        let most = if failed.contains_key(&node) { SEGMENT_BYTES } else { u64::MAX };
+        Some(Candidate { node, domain, room: room.bytes.min(most), spare_room: room.spare_bytes })
     }
 }
 
@@ -184,14 +189,20 @@ impl Holders for NodeHolders {
 
     /// Any node can be the new identity of a holder that has left. No two fragments have the same name.
     fn delete(&self, id: SegmentId, fragment: Fragment) -> ShelfCall<'_, ()> {
-        let map = self.map.borrow();
-        let nodes = match map.nodes.get(&fragment.holder) {
-            Some(of) if of.condition != NodeCondition::Revoked => vec![fragment.holder],
-            _ => Vec::from_iter(map.nodes.keys().copied()),
-        };
-        let deletions =
-            nodes.into_iter().map(move |node| self.delete_at(node, (id, fragment.serial)));
-        Box::pin(async move { join_all(deletions).await.into_iter().collect() })
+        let (name, map) = ((id, fragment.serial), Arc::clone(&self.map.borrow()));
+        if map.nodes.get(&fragment.holder).is_some_and(|of| of.condition != NodeCondition::Revoked)
+        {
+            return Box::pin(self.delete_at(fragment.holder, name));
+        }
+        let since = *self.departed.lock().entry(fragment.holder).or_insert_with(Instant::now);
+        let may_rejoin = since.elapsed() < REJOINS_WITHIN;
+        Box::pin(async move {
+            let deleted =
+                join_all(Vec::from_iter(map.nodes.keys().map(|node| self.delete_at(*node, name))))
+                    .await;
+            let doubt = ShelfError::Unavailable("a node may be about to join again".to_owned());
+            deleted.into_iter().chain(may_rejoin.then_some(Err(doubt))).collect()
+        })
     }
 
     fn candidates(&self) -> BoxFuture<'_, Vec<Candidate>> {
@@ -209,10 +220,10 @@ impl Holders for NodeHolders {
         })
     }
 
-    fn room(&self, node: NodeId) -> BoxFuture<'_, Option<u64>> {
+    fn room(&self, node: NodeId) -> BoxFuture<'_, Option<HolderRoom>> {
         let there = |holder: FragmentsClient, context| async move { holder.room(context).await };
         Box::pin(async move {
-            self.call((node, ATTEMPT_TIMEOUT), self.local.free_bytes(), there).await.ok()
+            self.call((node, ATTEMPT_TIMEOUT), self.local.free_space(), there).await.ok()
         })
     }
 

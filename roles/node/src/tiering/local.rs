@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_storage::FragmentStore;
+use ministry_types::cold::HolderRoom;
 use ministry_wire::fragments::{FragmentError, FragmentName, Fragments, PART_BYTES_MAX};
 use parking_lot::Mutex;
 use tarpc::context::Context;
@@ -121,7 +122,7 @@ impl LocalFragments {
         self.change(move |store| store.delete(name)).await
     }
 
-    pub async fn free_bytes(&self) -> Result<u64, FragmentError> {
+    pub async fn free_space(&self) -> Result<HolderRoom, FragmentError> {
         self.change(FragmentStore::room).await
     }
 }
@@ -162,7 +163,7 @@ impl Fragments for LocalFragments {
         self.remove(name).await
     }
 
-    async fn room(self, _: Context) -> Result<u64, FragmentError> {
-        self.free_bytes().await
+    async fn room(self, _: Context) -> Result<HolderRoom, FragmentError> {
+        self.free_space().await
     }
 }

@@ -3,6 +3,7 @@
 //! Read-aheads, write-backs and asynchronous I/O of all files share that limit. Without a free place, no program on the mount
 //! could even start.
 
+use std::io;
 use std::time::Duration;
 
 use ministry_client::FileHandle;
@@ -43,13 +44,16 @@ impl BackgroundLimit {
         BackgroundLimit { device, usual, state: Mutex::default() }
     }
 
-    /// Runs a read or write of a file.
+    /// Runs a read or write of a file. `None`: it belongs to a snapshot, whose marks do not show whether it is cold.
     pub(crate) async fn watch<T>(
         &self,
-        file: &FileHandle,
+        file: Option<&FileHandle>,
         mut request: impl Future<Output = T> + Unpin,
     ) -> T {
-        if !file.known().is_some_and(|of| is_marked(of.layout.truncate_sequence())) {
+        let is_cold = |file: &FileHandle| {
+            file.known().is_some_and(|of| is_marked(of.layout.truncate_sequence()))
+        };
+        if !file.is_none_or(is_cold) {
             return request.await;
         } else if let Ok(done) = timeout(STALLED_AFTER, &mut request).await {
             return done;
@@ -67,16 +71,29 @@ impl BackgroundLimit {
         Stalled(self)
     }
 
-    /// For a plain user, the kernel lowers the number to its own limit.
+    /// Sets the usual limit, which a process that has crashed may have lifted.
+    pub(crate) fn reset(&self) {
+        let _as_when_it_was_lifted = self.try_set(self.usual);
+    }
+
     fn set(&self, limit: u16) {
-        for (name, value) in
-            [("max_background", limit), ("congestion_threshold", limit - limit / 4)]
-        {
-            let written = control::open(&self.device, name)
-                .and_then(|file| Ok(rustix::io::write(file, value.to_string().as_bytes())?));
-            if let Err(error) = written {
-                tracing::warn!(%error, name, "cannot change a limit of the kernel, so mappings of hot files may wait for a tier");
+        if let Err(error) = self.try_set(limit) {
+            tracing::warn!(%error, "cannot change max_background, so mappings may wait behind stalled requests");
+        }
+    }
+
+    fn try_set(&self, limit: u16) -> io::Result<()> {
+        for (name, value, ceiling) in [
+            ("max_background", limit, "max_user_bgreq"),
+            ("congestion_threshold", limit - limit / 4, "max_user_congthresh"),
+        ] {
+            let file = control::open(&self.device, name)?;
+            // A plain user gets no more than the kernel's own limit.
+            if rustix::io::write(&file, value.to_string().as_bytes()).is_err() {
+                let ceiling = std::fs::read(format!("/sys/module/fuse/parameters/{ceiling}"))?;
+                rustix::io::write(control::open(&self.device, name)?, &ceiling)?;
             }
         }
+        Ok(())
     }
 }

@@ -212,6 +212,9 @@ impl Standby {
             // Nobody knows what the kernel still caches under the old leases.
             tokio::time::sleep(SESSION_TIMEOUT).await;
         }
+        if carried.is_none() {
+            self.adapter.background_limit.reset();
+        }
         let waits = carried.as_ref().map(|carried| carried.waits.clone()).unwrap_or_default();
         self.replay.finish(&self.gate, &waits, self.connection.source())?;
         // Only now do notifications reach the kernel.

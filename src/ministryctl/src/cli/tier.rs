@@ -103,7 +103,7 @@ pub struct TierCreateArgs {
 
 /// `tier update`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("address").required(true).multiple(true).args(["bucket", "endpoint", "region"])))]
+#[command(group(ArgGroup::new("place").required(true).multiple(true).args(["bucket", "endpoint", "region"])))]
 pub struct TierUpdateArgs {
     /// The tier.
     pub name: String,

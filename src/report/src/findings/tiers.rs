@@ -49,7 +49,10 @@ pub(super) fn of_tiers(cold: &ColdStatus, has_names: bool, found: &mut Findings)
             let text =
                 format!("{} in the tier {name} lack a fragment", bytes(usage.degraded_bytes));
             let (urgency, next) = match cold.misfits.get(&id) {
-                Some(why) => (Urgency::Act, format!("Start or add a node, because {why}.")),
+                Some(why) => (
+                    Urgency::Act,
+                    format!("Start or add a node, or make room, because {why} with room to spare."),
+                ),
                 None => (
                     Urgency::Heals,
                     "The fragments are rebuilt, if other nodes have room for them.".to_owned(),

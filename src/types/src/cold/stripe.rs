@@ -16,6 +16,15 @@ pub struct Fragment {
     pub serial: u32,
 }
 
+/// The free space of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderRoom {
+    /// What file data may still use.
+    pub bytes: u64,
+    /// The part that it can do without. A fragment that is not needed urgently takes no other.
+    pub spare_bytes: u64,
+}
+
 /// The fragments of a piece. That of a bucket has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stripe {

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::minister::Minister;
 use crate::minister::services::cold::alive;
 use crate::minister::services::mending::Unmended;
+use crate::minister::state::cold_findings::ColdFindings;
 use crate::runner::{Backoff, Failure, Job, Step};
 
 const PAGE_RECORDS: usize = 64;
@@ -49,8 +50,8 @@ pub(super) struct PieceChecker<'a> {
     /// The number of each tier's beats at the last look.
     beats: BTreeMap<TierId, u64>,
     alive: BTreeSet<NodeId>,
-    /// Whether each incomplete check has read.
-    again: BTreeMap<TierId, bool>,
+    /// The tiers whose last check was incomplete. Its repetition compares sizes, because it can be due each hour for days.
+    again: BTreeSet<TierId>,
     tasks: BTreeMap<TierId, Task>,
     next: (InodeId, u64),
 }
@@ -113,10 +114,9 @@ impl<'a> PieceChecker<'a> {
             let (now, is_coded) = (beats.total(), tier.code().is_some());
             let last = self.beats.insert(id, now).unwrap_or(now);
             let passed = |period: u64| now / period != last / period;
-            let again = if passed(1) { self.again.remove(&id) } else { None };
-            if passed(WEEK) || again.is_some() || (is_coded && (passed(DAY) || has_returned)) {
-                self.tasks.entry(id).or_default().reads =
-                    (is_coded && passed(WEEK)) || again == Some(true);
+            let again = passed(1) && self.again.remove(&id);
+            if passed(WEEK) || again || (is_coded && (passed(DAY) || has_returned)) {
+                self.tasks.entry(id).or_default().reads = is_coded && passed(WEEK);
             }
         }
         self.beats.retain(|id, _| map.tiers.beats(*id).is_some());
@@ -128,13 +128,8 @@ impl<'a> PieceChecker<'a> {
     }
 
     fn end(&mut self) {
-        let (tasks, tiers) =
-            (std::mem::take(&mut self.tasks), Arc::clone(&self.maps.borrow().tiers));
-        for (id, task) in tasks.iter().filter(|(_, task)| task.is_incomplete) {
-            // Reading a bucket again is left to the operator, who pays for it.
-            self.again
-                .insert(*id, task.reads && tiers.get(*id).is_some_and(|of| of.code().is_some()));
-        }
+        let tasks = std::mem::take(&mut self.tasks);
+        self.again.extend(tasks.iter().filter(|(_, task)| task.is_incomplete).map(|(id, _)| *id));
         let (number, is_answered) = self.request;
         self.minister.cold.findings.send_modify(|findings| {
             findings.unchecked.extend(tasks.iter().map(|(id, task)| (*id, task.unchecked_bytes)));
@@ -147,9 +142,13 @@ impl<'a> PieceChecker<'a> {
 
 async fn check(minister: &Minister, tier: &Tier, task: &mut Task, row: &SegmentRow) {
     let (pieces, piece) = (&minister.member.context.pieces, (row.inode, &row.segment));
-    let mut verdict = None;
+    let (findings, mut verdict) = (&minister.cold.findings, None);
+    // Reading a bucket again is left to the operator, who pays for it.
+    let is_flawed =
+        |all: &ColdFindings| all.flaws.get(&row.segment.id).is_some_and(|of| of.is_deep);
+    let reads = task.reads || (tier.code().is_some() && is_flawed(&findings.borrow()));
     while task.failures < FAILURES_MAX {
-        verdict = timeout(PIECE_TIMEOUT, pieces.check(tier, piece, task.reads))
+        verdict = timeout(PIECE_TIMEOUT, pieces.check(tier, piece, reads))
             .await
             .ok()
             .and_then(Result::ok);
@@ -187,8 +186,7 @@ async fn check(minister: &Minister, tier: &Tier, task: &mut Task, row: &SegmentR
             }
         }
     };
-    let findings = &minister.cold.findings;
-    let is_new = findings.send_if_modified(|all| all.note(row.segment.id, is_lost, task.reads));
+    let is_new = findings.send_if_modified(|all| all.note(row.segment.id, is_lost, reads));
     if is_new && is_lost == Some(true) {
         let (inode, start) = (row.inode, row.segment.bytes.start);
         tracing::error!(%inode, start, piece = %row.segment.id, tier = tier.name, "a piece of cold data is lost");

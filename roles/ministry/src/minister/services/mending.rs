@@ -92,7 +92,10 @@ impl Mending {
             // Those that should leave count in their domains too, because they may find no other place.
             let others = segment.stripe.fragments.iter().filter(|of| **of != old);
             let others = Vec::from_iter(others.map(|of| of.holder));
-            let holder = match context.pieces.place(&tier, &others, 1).await {
+            // A damaged fragment gives its space back, and a piece that lacks several is in danger.
+            let lacking = segment.stripe.fragments.iter().filter(|of| !alive.contains(&of.holder));
+            let can_wait = !damaged.contains(&old) && lacking.count() < 2;
+            let holder = match context.pieces.place(&tier, &others, 1, can_wait).await {
                 Ok(chosen) => chosen[0],
                 Err(error) => {
                     result = Err(failed(error));

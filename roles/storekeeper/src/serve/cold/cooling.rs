@@ -45,7 +45,7 @@ impl Master {
         let mut attempt = SegmentId([0; 16]);
         (self.cold.environment.pieces.entropy)(&mut attempt.0);
         let width = tier.code().map_or(0, Code::width);
-        let holders = self.cold.environment.pieces.place(&tier, &[], width).await;
+        let holders = self.cold.environment.pieces.place(&tier, &[], width, false).await;
         let holders = holders.map_err(|why| waiting(&why.to_string()))?;
         let step = SegmentStep::Begin { end: bytes.end, tier: id, sequence, holders };
         // The writes that have passed the gate end first. Each later one abandons the attempt.

@@ -27,6 +27,8 @@ impl Master {
         let Some(blocks) = self.fetch(known, 0..known.content.count()).await? else {
             return Ok(());
         };
+        // Other thaws can have taken the room meanwhile.
+        self.check_room(known, false).await?;
         let round = if let Stage::Thawing { round } = known.stage { round + 1 } else { 1 };
         let (view, place) = (&self.replication().view, self.lock(&known.bytes).await?);
         let before = view.standing(self.pg());
@@ -73,23 +75,23 @@ impl Master {
             local.disk_usage().await?,
             local.allocated_in(self.object, vec![segment.bytes.clone()]).await?,
         );
-        let mut needed = segment.allocated(u64::MAX).saturating_sub(present);
-        let mut room = usage.available_for_files();
-        if segment.stage == (Stage::Cold { is_released: true }) {
+        let size = segment.allocated(u64::MAX);
+        let mut rooms = vec![(size.saturating_sub(present), usage.available_for_files())];
+        let mut margin = 0;
+        if segment.stage != (Stage::Cold { is_released: false }) {
             let holders = &self.cold.environment.pieces.holders;
             let slaves = map
                 .pgs
                 .get(self.pg())
                 .into_iter()
                 .flat_map(|group| group.in_sync.keys().filter(|node| **node != group.master));
-            room = join_all(Vec::from_iter(slaves.map(|node| holders.room(*node))))
-                .await
-                .into_iter()
-                .flatten()
-                .fold(room, u64::min);
-            needed += if is_modest { usage.reserve() } else { 0 };
+            // An earlier round can have filled the master alone.
+            let found = join_all(Vec::from_iter(slaves.map(|node| holders.room(*node)))).await;
+            rooms.extend(found.into_iter().flatten().map(|room| (size, room.bytes)));
+            margin = if is_modest { usage.reserve() } else { 0 };
         }
-        (needed <= room).then_some(()).ok_or(DataError::NoSpace)
+        let fits = rooms.into_iter().all(|(needed, room)| needed + margin <= room);
+        fits.then_some(()).ok_or(DataError::NoSpace)
     }
 
     /// Writes the blocks of a piece, as far as the cuts have left them.

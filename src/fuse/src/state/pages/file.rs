@@ -20,10 +20,12 @@ use tokio::time::{Instant, timeout};
 
 use super::appends::Appends;
 use super::kernel::Kernel;
-use super::reply_filter::ReplyFilter;
+use super::reply_filter::{ReplyFilter, Withheld};
 
 /// Number of notifications, and of polls, that a mount has under way.
 pub(super) const CONCURRENCY: u32 = 16;
+/// Number of further notifications for cold files, which can wait for a tier. It is half of the runtime's blocking threads.
+pub(super) const COLD_CONCURRENCY: u32 = 256;
 /// The pause between polls doubles from the first to the second.
 pub(super) const POLL_SOON: Duration = Duration::from_millis(20);
 pub(super) const POLL_LATE: Duration = Duration::from_secs(1);
@@ -55,6 +57,7 @@ pub(super) struct Context {
     pub runtime: Handle,
     pub kernel: OnceLock<Kernel>,
     pub notifications: Arc<Semaphore>,
+    pub cold_notifications: Arc<Semaphore>,
     pub polls: Semaphore,
 }
 
@@ -84,6 +87,8 @@ struct State {
     requested: u64,
     begun: u64,
     ended: u64,
+    /// The last one that had ended when a `stat` lost its patience.
+    stalled_after: Option<u64>,
     /// The thread of the last one that has begun.
     thread: i32,
     /// The next correction drops the pages, whatever their age.
@@ -103,6 +108,10 @@ impl State {
     fn is_stale(&self, now: &Attributes, coverage: Coverage) -> bool {
         (self.poll.is_some() || coverage != Coverage::Leased)
             && self.pages.is_some_and(|ctime| ctime != now.ctime)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.stalled_after == Some(self.ended) && self.transfers > 0
     }
 
     fn extend(&mut self, size: u64) {
@@ -169,15 +178,19 @@ impl KernelFile {
     }
 
     /// Records the attributes of a reply that has yet to be sent.
-    pub fn told(&self, now: &Attributes) {
+    pub fn told(self: &Arc<Self>, now: &Attributes) {
         self.appends.lower(now.size);
         let (has_pages, mut state) = (self.has_pages(), self.state.lock());
-        let least_size = state.least_size;
-        (state.least_size, state.told_size) = (least_size.min(now.size), now.size);
-        let is_needless = state.replies.is_needless(now, least_size);
+        let sizes = [state.least_size, state.told_size];
+        (state.least_size, state.told_size) = (state.least_size.min(now.size), now.size);
+        let is_busy = state.transfers > 0 || state.ended < state.requested;
+        let withheld = state.replies.judge(now, sizes, is_busy);
         drop(state);
-        if let Some(kernel) = self.context.kernel.get().filter(|_| is_needless && has_pages) {
-            kernel.void_replies(self.inode);
+        if has_pages && withheld != Withheld::Nothing {
+            self.context.kernel.get().inspect(|kernel| kernel.void_replies(self.inode));
+        }
+        if withheld == Withheld::NewTime {
+            self.drop_pages();
         }
     }
 
@@ -251,9 +264,7 @@ impl KernelFile {
 
     /// Makes pages and size match the newest known attributes.
     pub async fn revalidate(self: &Arc<Self>, occasion: Occasion) {
-        let mut is_cold = false;
         if let Some((now, coverage)) = self.look() {
-            is_cold = is_marked(now.layout.truncate_sequence());
             let mut state = self.state.lock();
             // Only a reply lowers the size, and a notification would void it. The kernel then drops the pages itself.
             let shrinks = occasion != Occasion::Unasked && now.size < state.told_size;
@@ -262,12 +273,15 @@ impl KernelFile {
             }
         }
         let number = self.state.lock().requested;
-        if !is_cold || occasion != Occasion::Stat {
+        if occasion != Occasion::Stat || !self.is_cold() {
             return self.settle(number).await;
         }
-        while timeout(COLD_PATIENCE, self.settle(number)).await.is_err()
-            && self.state.lock().transfers == 0
-        {}
+        while !self.state.lock().is_stalled()
+            && timeout(COLD_PATIENCE, self.settle(number)).await.is_err()
+        {
+            let mut state = self.state.lock();
+            state.stalled_after = Some(state.ended);
+        }
     }
 
     /// Waits for the requested corrections, but not if they wait for a request in turn.
@@ -296,6 +310,13 @@ impl KernelFile {
             Some(_) => return,
         }
         state.poll = Some(pause);
+    }
+
+    fn is_cold(&self) -> bool {
+        self.context
+            .client
+            .known(self.inode)
+            .is_some_and(|of| is_marked(of.layout.truncate_sequence()))
     }
 
     fn look(&self) -> Option<(Attributes, Coverage)> {
@@ -371,9 +392,9 @@ impl KernelFile {
 
     /// Sends notifications from a thread that may block. Does nothing after the mount has ended.
     async fn notify(self: &Arc<Self>, send: impl FnOnce(&Self, &Kernel) + Send + 'static) {
-        let Ok(permit) = Arc::clone(&self.context.notifications).acquire_owned().await else {
-            return;
-        };
+        let Context { notifications, cold_notifications, .. } = &*self.context;
+        let turns = if self.is_cold() { cold_notifications } else { notifications };
+        let Ok(permit) = Arc::clone(turns).acquire_owned().await else { return };
         let file = Arc::clone(self);
         let sent = self.context.runtime.spawn_blocking(move || {
             if let Some(kernel) = file.context.kernel.get() {

@@ -32,11 +32,13 @@ use ministry_types::{Attributes, Caller, FsError, InodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use self::closed::ClosedFiles;
 pub(crate) use self::file::Occasion;
-use self::file::{CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON};
+use self::file::{
+    COLD_CONCURRENCY, CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON,
+};
 pub(crate) use self::kernel::Kernel;
 pub(crate) use self::twins::CarriedTwins;
 use self::twins::Twins;
@@ -91,6 +93,7 @@ impl Pages {
                 runtime: runtime.clone(),
                 kernel: OnceLock::new(),
                 notifications: Arc::new(Semaphore::new(CONCURRENCY as usize)),
+                cold_notifications: Arc::new(Semaphore::new(COLD_CONCURRENCY as usize)),
                 polls: Semaphore::new(CONCURRENCY as usize),
             }),
             files: Mutex::default(),
@@ -113,10 +116,13 @@ impl Pages {
     /// Ends polls and notifications. A process cannot exit while a notification waits for one of its replies.
     pub(crate) async fn stop(&self) {
         self.files.lock().values().for_each(|open| open.file.close());
-        let notifications = &self.context.notifications;
-        let limit = ministry_types::limits::OPERATION_TIMEOUT;
-        let _all = timeout(limit, notifications.acquire_many(CONCURRENCY)).await;
-        notifications.close();
+        let Context { notifications, cold_notifications, .. } = &*self.context;
+        let until = Instant::now() + ministry_types::limits::OPERATION_TIMEOUT;
+        for (turns, count) in [(notifications, CONCURRENCY), (cold_notifications, COLD_CONCURRENCY)]
+        {
+            let _all = timeout_at(until, turns.acquire_many(count)).await;
+            turns.close();
+        }
     }
 
     /// Records an open file, and decides how the kernel accesses it. `told`: the last size that the kernel got, and
