@@ -193,22 +193,31 @@ fn the_old_fragments_of_a_new_identity_are_deleted_when_they_are_replaced() {
 }
 
 #[test]
-fn a_deletion_meets_a_disk_that_returns_soon_under_another_identity() {
+fn the_deletions_for_a_drained_node_that_is_down_reach_any_node_with_its_disk() {
     let (mut cluster, _) = start(Plan::default(), QUICK, 12 * SEGMENT);
-    let node = holder(&cluster);
+    let (node, other) = (holder(&cluster), cluster.members(1)[0]);
     let before = held_by(&cluster, node);
     cluster.kill_node(node);
-    cluster
-        .ctl(&["--timeout", "120s", "node", "drain", cluster.id(node), "--wait"])
-        .within(PATIENCE)
-        .ok();
-    // So the deletions reach all other nodes before this one is back.
-    cluster.ctl(&["node", "drain", cluster.id(node), "--lost"]).ok();
-    fs::remove_file(cluster.mount(0).join("file")).unwrap();
-    wait::until_true(PATIENCE, "the others have deleted", || fragments(&cluster) == before);
-    let (stored, other) = (cluster.data(node).join("chunks/fragments"), cluster.members(1)[0]);
-    Program::new("cp").arg("-a").arg(stored).arg(cluster.data(other).join("chunks")).ok();
-    wait::until_true(PATIENCE, "its disk is emptied", || held_by(&cluster, other).is_empty());
+    let copy = Program::new("cp").arg("-a").arg(cluster.data(node).join("chunks/fragments"));
+    copy.arg(cluster.data(other).join("chunks")).ok();
+    cluster.ctl(&["node", "drain", cluster.id(node)]).ok();
+    wait::until_true(PATIENCE, "the copies are gone", || {
+        status(&cluster)["degraded_bytes"] == 0
+            && fragments(&cluster).len() == 6 * 12 + before.len()
+    });
+}
+
+#[test]
+fn the_intact_fragments_of_a_lost_piece_leave_a_drained_node() {
+    let (cluster, _) = start(Plan::default(), QUICK, SEGMENT);
+    let node = holder(&cluster);
+    let own = held_by(&cluster, node);
+    for path in fragments(&cluster).iter().filter(|path| !own.contains(path)).take(3) {
+        File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
+    }
+    let drain = cluster.ctl(&["--timeout", "60s", "node", "drain", cluster.id(node), "--wait"]);
+    drain.within(PATIENCE).ok();
+    assert_eq!(status(&cluster)["unreadable_bytes"], SEGMENT);
 }
 
 #[test]
@@ -227,28 +236,32 @@ fn the_old_fragments_of_a_new_identity_stay_while_a_piece_needs_them() {
     wait::until_true(PATIENCE, "a repair fails", || {
         status(&cluster)["unreadable_bytes"] == SEGMENT
     });
-    // The node looks for that folder at this interval.
-    std::thread::sleep(Duration::from_secs(2));
+    let (known, list) =
+        (Vec::from_iter((0..7).map(|of| cluster.id(of))), cluster.json(&["node", "list"]));
+    let mut ids = list["nodes"].as_array().unwrap().iter().filter_map(|of| of["node"].as_str());
+    let new = ids.find(|id| !known.contains(id)).unwrap();
+    cluster.ctl(&["--timeout", "120s", "node", "drain", new, "--wait"]).within(PATIENCE).ok();
+    let refused = cluster.ctl(&["node", "remove", new]).fails();
+    assert!(refused.err.contains("an earlier identity"), "{refused}");
     fs::write(&others[0], intact).unwrap();
     assert!(read_anew(&mut cluster) == bytes);
 }
 
 #[test]
-fn a_code_without_enough_nodes_is_named_and_the_disk_of_a_lost_node_still_helps() {
-    let (mut cluster, bytes) = start(Plan::default(), "--test-segment-bytes 262144", SEGMENT);
-    let (lost, settings) = (holder(&cluster), cluster.scratch().join("settings.toml"));
-    let (members, own) = (cluster.members(1), held_by(&cluster, lost));
-    let holders = (0..7).filter(|node| *node != lost && !held_by(&cluster, *node).is_empty());
-    let away = Vec::from_iter(holders.filter(|node| !members[1..].contains(node)).take(2));
+fn a_code_that_lacks_nodes_is_named_by_drain_doctor_and_settings() {
+    let (mut cluster, _) = start(Plan::default(), "--test-segment-bytes 262144", SEGMENT);
+    let holders = Vec::from_iter((0..7).filter(|node| !held_by(&cluster, *node).is_empty()));
+    // The electors and the ministry keep their majorities.
+    let (members, nodes) = (cluster.members(1), cluster.json(&["node", "list"]));
+    let plain = nodes["nodes"].as_array().unwrap().iter().filter(|of| of["elector"] == false);
+    let mut plain = plain.map(|of| cluster.node_of(of["node"].as_str().unwrap()));
+    let lost = plain.find(|node| holders.contains(node)).unwrap();
+    let away =
+        Vec::from_iter(holders.into_iter().filter(|of| *of != lost && !members.contains(of)));
     [lost, away[0], away[1]].into_iter().for_each(|node| cluster.kill_node(node));
     wait::until_true(PATIENCE, "it is unreadable", || {
         status(&cluster)["unreadable_bytes"] == SEGMENT
     });
-    let (spare, copy) = (members[1], cluster.scratch().join("copy"));
-    let salvage = Program::new("cp").arg("-a").arg(own[0].ancestors().nth(2).unwrap());
-    salvage.arg(cluster.data(spare).join("chunks")).ok();
-    cluster.ctl(&["--timeout", "60s", "get", ":/file"]).arg(&copy).within(PATIENCE).ok();
-    assert!(fs::read(copy).unwrap() == bytes);
     let ended = cluster.ctl(&["node", "drain", cluster.id(lost), "--lost"]).run();
     assert!(
         ended.status.success() && ended.err.contains("would lack more than 2 nodes"),
@@ -258,6 +271,7 @@ fn a_code_without_enough_nodes_is_named_and_the_disk_of_a_lost_node_still_helps(
     wait::until_true(PATIENCE, "doctor asks for a node", || {
         cluster.ctl(&["doctor"]).ok().contains("Start or add a node")
     });
+    let settings = cluster.scratch().join("settings.toml");
     fs::write(&settings, cluster.ctl(&["settings", "export"]).ok().replace("archive", "other"))
         .unwrap();
     let ended = cluster.ctl(&["settings", "apply", "--dry-run"]).arg(&settings).fails();

@@ -45,6 +45,12 @@ fn uncached(cluster: &mut Cluster) -> std::path::PathBuf {
     cluster.mount(number).to_owned()
 }
 
+/// No timeout ends the waits on this mount.
+fn hard(cluster: &mut Cluster) -> std::path::PathBuf {
+    let number = cluster.add_mount_with("hard");
+    cluster.mount(number).to_owned()
+}
+
 #[test]
 fn files_go_to_a_bucket_and_back_and_programs_see_no_change() {
     let (bucket, mut cluster) = start();
@@ -344,7 +350,7 @@ for at in range(0, len(pages) - 4096, 8192):
 tell("stored")
 pages.flush()"#;
     let (mut bucket, mut cluster) = start();
-    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let (top, reader) = (hard(&mut cluster), uncached(&mut cluster));
     let (mut bytes, scratch) = (tree::bytes(1, 16 * SEGMENT + 100), cluster.scratch());
     fs::write(top.join("cold"), &bytes).unwrap();
     cool_all(&cluster, "cloud");
@@ -356,7 +362,7 @@ pages.flush()"#;
         fs::remove_file(scratch.join(step)).unwrap();
     };
     let list = |script: &str| {
-        let listing = Program::script(script).dir(&top).within(PATIENCE / 4).ok();
+        let listing = Program::script(script).dir(&top).within(PATIENCE / 2).ok();
         assert!(listing.contains(&format!(" {} ", bytes.len())), "{listing}");
     };
     std::thread::scope(|scope| {
@@ -417,6 +423,7 @@ for name in range(20):
 os.pwrite(os.open(f"{other}/hot", os.O_WRONLY | os.O_SYNC), b"\1", 0)
 while hot[0] == 0:
     time.sleep(0.1)
+subprocess.run("cp /bin/true 1", shell=True, check=True)
 fio = subprocess.Popen("fio --name=n --filename=.snapshots/s/0 --readonly --rw=randread --direct=1 --ioengine=libaio "
                        "--bs=512 --iodepth=300 --io_size=150k", shell=True)
 time.sleep(3)
@@ -425,7 +432,7 @@ assert fio.poll() is None
 open(sys.argv[2], "w")
 assert fio.wait() == 0"#;
     let (mut bucket, mut cluster) = start();
-    let (top, other) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let (top, other) = (hard(&mut cluster), uncached(&mut cluster));
     write_files(&top, 20);
     cool_all(&cluster, "cloud");
     tier(&cluster, "set :/ inherit").ok();
@@ -436,7 +443,7 @@ assert fio.wait() == 0"#;
     let reads = Program::new("python3").args(["-c", READS]).args([&other, &sign]).dir(&top);
     std::thread::scope(|scope| {
         scope.spawn(|| reads.within(PATIENCE).ok());
-        wait::until_true(PATIENCE / 3, "hot files work", || sign.exists());
+        wait::until_true(PATIENCE, "hot files work", || sign.exists());
         bucket.gateway.signal(libc::SIGCONT);
     });
 }

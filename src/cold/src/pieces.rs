@@ -236,6 +236,16 @@ impl Pieces {
         })
     }
 
+    /// Returns the shard of one fragment, which only its checksums prove right.
+    pub fn shard<'a>(
+        &'a self,
+        code: Code,
+        segment: &'a Segment,
+        fragment: Fragment,
+    ) -> ShelfCall<'a, Bytes> {
+        Box::pin(async move { self.striped(code, segment).shard(fragment).await.map(Bytes::from) })
+    }
+
     /// Stores a rebuilt shard as a new fragment, and reads it back.
     pub fn restore<'a>(
         &'a self,

@@ -58,9 +58,14 @@ impl Striped<'_> {
         self.holders.put(name.0, fragment, stored.into()).await
     }
 
+    /// Returns the shard that a holder has.
+    pub async fn shard(&self, fragment: Fragment) -> Result<Vec<u8>, ShelfError> {
+        self.read(fragment, 0..self.blocks()).await
+    }
+
     /// Fails unless a holder returns this shard.
     pub async fn read_back(&self, fragment: Fragment, shard: &[u8]) -> Result<(), ShelfError> {
-        match self.read(fragment, 0..self.blocks()).await {
+        match self.shard(fragment).await {
             Ok(found) if found == shard => Ok(()),
             Err(error @ ShelfError::Unavailable(_)) => Err(error),
             _ => Err(ShelfError::Unavailable(format!(

@@ -22,6 +22,8 @@ const FILE: InodeId = InodeId(7);
 struct Nodes {
     fragments: Mutex<BTreeMap<Fragment, Vec<u8>>>,
     away: Mutex<BTreeSet<NodeId>>,
+    /// The nodes whose fragments are copied to another one.
+    copied: BTreeSet<NodeId>,
     /// It stores a wrong bit.
     careless: Option<NodeId>,
 }
@@ -47,6 +49,14 @@ impl Holders for Nodes {
 
     fn get(&self, _: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
         Box::pin(ready(self.read(fragment, bytes)))
+    }
+
+    fn search(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, Bytes> {
+        if !self.copied.contains(&fragment.holder) {
+            return self.get(id, fragment, bytes);
+        }
+        let stored = Bytes::from(self.fragments.lock()[&fragment].clone());
+        Box::pin(ready(Ok(stored.slice(bytes.start as usize..bytes.end as usize))))
     }
 
     fn verify(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, ()> {
@@ -212,6 +222,20 @@ async fn holders_that_are_away_make_a_reader_wait() {
     coded.nodes.fragments.lock().retain(|fragment, _| fragment.serial > 1);
     coded.nodes.away.lock().insert(node(5));
     assert!(matches!(coded.read().await, Err(ShelfError::Unavailable(_))));
+}
+
+#[tokio::test]
+async fn the_fragment_of_a_holder_that_is_away_is_found_at_another_node() {
+    for (copied, is_read) in [(vec![], false), (vec![node(1)], true)] {
+        let coded = Coded::new(
+            "4+2",
+            16,
+            Nodes { copied: BTreeSet::from_iter(copied), ..Nodes::default() },
+        );
+        coded.put().await.unwrap();
+        coded.nodes.away.lock().extend([0, 1, 2].map(node));
+        assert_eq!(coded.read().await.is_ok(), is_read);
+    }
 }
 
 #[tokio::test]

@@ -58,6 +58,15 @@ impl ColdStatus {
     }
 }
 
+/// Returns whether the disk of a holder can be in the cluster under another identity, as after a damage.
+pub fn may_have_successor(map: &ClusterMap, holder: NodeId) -> bool {
+    map.nodes.get(&holder).is_none_or(|of| match of.condition {
+        NodeCondition::Alive => false,
+        NodeCondition::Down => of.draining,
+        NodeCondition::Revoked => true,
+    })
+}
+
 /// Fails unless the nodes that take fragments can hold a whole piece of a code.
 pub fn check_fit(code: Code, map: &ClusterMap) -> Result<(), String> {
     let nodes = map.nodes.values().filter(|of| of.takes_fragments());

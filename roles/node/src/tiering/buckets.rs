@@ -85,12 +85,14 @@ impl Buckets {
         .await
     }
 
-    /// Fails unless the bucket of a tier has these beats.
+    /// Fails if a tier has had beats, and its bucket has none. An old one will do, so that an operator can go back.
     pub async fn recognize(&self, tier: &Tier, beats: &Beats) -> Result<(), String> {
         limited(async {
             let listed = (self.shelves)(tier)?.beats().await.map_err(|of| of.to_string())?;
-            let refusal = "it is neither the tier's bucket nor a copy from the last hour";
-            beats.are_listed(listed.into_keys()).then_some(()).ok_or_else(|| refusal.to_owned())
+            let refusal = "it is neither the tier's bucket nor a copy of it";
+            (beats.total() == 0 || !listed.is_empty())
+                .then_some(())
+                .ok_or_else(|| refusal.to_owned())
         })
         .await
     }

@@ -15,13 +15,15 @@ use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::SEGMENT_BYTES;
 use ministry_wire::fragments::{FragmentError, FragmentName, FragmentsClient, PART_BYTES_MAX};
+use ministry_wire::tiers::may_have_successor;
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
 use super::local::LocalFragments;
-use crate::cold::{Candidate, FRAGMENT_BLOCK_BYTES, Holders, ShelfCall, ShelfError};
+use super::sweeps::Sweeps;
+use crate::cold::{Candidate, FRAGMENT_BLOCK_BYTES, Holders, ShelfCall, ShelfError, is_intact};
 
 /// Time limit of a call that syncs.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,8 +31,6 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 const ROOMS_KEPT_FOR: Duration = Duration::from_secs(1);
 /// Time for which a node gets hardly any fragments after it has failed to store one.
 const AVOIDED_FOR: Duration = Duration::from_mins(10);
-/// Time after which a node that has given up its identity is in the map with its new one.
-const REJOINS_WITHIN: Duration = Duration::from_secs(30);
 /// The whole blocks that fit into a message.
 const PART_BYTES: u64 = PART_BYTES_MAX / FRAGMENT_BLOCK_BYTES * FRAGMENT_BLOCK_BYTES;
 
@@ -42,8 +42,7 @@ pub(super) struct NodeHolders {
     local: LocalFragments,
     /// When each node has last failed to store a fragment.
     failed: parking_lot::Mutex<BTreeMap<NodeId, Instant>>,
-    /// When each holder was first found to have left.
-    departed: parking_lot::Mutex<BTreeMap<NodeId, Instant>>,
+    sweeps: parking_lot::Mutex<Sweeps>,
     candidates: Mutex<Option<(Instant, Vec<Candidate>)>>,
 }
 
@@ -66,7 +65,7 @@ impl NodeHolders {
             map,
             local,
             failed: Default::default(),
-            departed: Default::default(),
+            sweeps: Default::default(),
             candidates: Mutex::default(),
         }
     }
@@ -167,7 +166,9 @@ impl Holders for NodeHolders {
                 let asked = others.map(|(&holder, _)| {
                     self.get(id, Fragment { holder, ..fragment }, bytes.clone())
                 });
-                found = join_all(asked).await.into_iter().find(Result::is_ok).unwrap_or(found);
+                let copies = join_all(asked).await.into_iter().flatten();
+                let quality = |of: &Bytes| (is_intact((id, fragment.serial), &bytes, of), of.len());
+                found = copies.max_by_key(quality).map_or(found, Ok);
             }
             found
         })
@@ -187,21 +188,22 @@ impl Holders for NodeHolders {
         })
     }
 
-    /// Any node can be the new identity of a holder that has left. No two fragments have the same name.
+    /// Any node can be the new identity of a holder that is leaving or has left. No two fragments have the same name.
     fn delete(&self, id: SegmentId, fragment: Fragment) -> ShelfCall<'_, ()> {
         let (name, map) = ((id, fragment.serial), Arc::clone(&self.map.borrow()));
-        if map.nodes.get(&fragment.holder).is_some_and(|of| of.condition != NodeCondition::Revoked)
-        {
+        if !may_have_successor(&map, fragment.holder) {
             return Box::pin(self.delete_at(fragment.holder, name));
         }
-        let since = *self.departed.lock().entry(fragment.holder).or_insert_with(Instant::now);
-        let may_rejoin = since.elapsed() < REJOINS_WITHIN;
         Box::pin(async move {
+            let (nodes, is_final) =
+                self.sweeps.lock().begin(&map, fragment.holder, name, Instant::now());
             let deleted =
-                join_all(Vec::from_iter(map.nodes.keys().map(|node| self.delete_at(*node, name))))
-                    .await;
-            let doubt = ShelfError::Unavailable("a node may be about to join again".to_owned());
-            deleted.into_iter().chain(may_rejoin.then_some(Err(doubt))).collect()
+                join_all(Vec::from_iter(nodes.iter().map(|node| self.delete_at(*node, name))));
+            deleted.await.into_iter().collect::<Result<(), _>>()?;
+            self.sweeps.lock().end(&nodes, name);
+            let doubt =
+                || ShelfError::Unavailable("a node that is away may have a fragment".to_owned());
+            is_final.then_some(()).ok_or_else(doubt)
         })
     }
 

@@ -3,6 +3,7 @@
 mod buckets;
 mod holders;
 mod local;
+mod sweeps;
 mod troubles;
 
 use std::sync::Arc;

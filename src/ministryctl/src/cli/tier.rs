@@ -20,7 +20,7 @@ Examples:
   ministryctl tier create cloud --bucket s3://files/ministry --endpoint https://s3.example.com
   ministryctl tier create archive --code 4+2")]
     Create(TierCreateArgs),
-    /// Give the bucket of a tier another address. It must be the same bucket, or a fresh copy of it.
+    /// Give the bucket of a tier another address. It must be the same bucket, or a complete copy of it.
     #[command(
         after_help = "Examples:\n  ministryctl tier update cloud --endpoint https://storage.example.com"
     )]

@@ -127,11 +127,6 @@ impl Beats {
         self.counted.len() >= rhythm.beats.into() && self.counted.front() > Some(&version)
     }
 
-    /// Returns whether a list has a recent beat of this cluster, so that it comes from the tier's bucket or a recent copy.
-    pub fn are_listed(&self, mut names: impl Iterator<Item = BeatName>) -> bool {
-        self.last.is_none() || names.any(|name| self.names.contains(&name))
-    }
-
     /// Returns whether this cluster may delete the object of a beat: an own one, but not the newest.
     pub fn may_delete(&self, name: BeatName) -> bool {
         self.names.iter().rev().skip(1).any(|own| *own == name)

@@ -47,7 +47,10 @@ impl Job for FragmentMover<'_> {
         let Some(last) = page.last() else {
             (self.next, self.is_urgent) = (Default::default(), !self.is_urgent);
             return match self.is_urgent {
-                true => self.failure.take().map_or(Ok(Step::Done), Err),
+                true => self.failure.take().map_or(Ok(Step::Done), |failure| {
+                    tracing::warn!(why = failure.0, "fragments of cold data cannot move");
+                    Err(failure)
+                }),
                 false => Ok(Step::Again(Duration::ZERO)),
             };
         };

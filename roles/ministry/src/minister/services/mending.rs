@@ -102,12 +102,20 @@ impl Mending {
                     continue;
                 }
             };
-            let shards = match &shards {
-                Some(shards) => shards,
-                None => match context.pieces.rebuild((&tier, code), (inode, &segment)).await {
-                    Err(ShelfError::Missing) => return Err(Unmended::Lost),
-                    rebuilt => &*shards.insert(rebuilt.map_err(failed)?),
+            let rebuilt = match &shards {
+                Some(rebuilt) => rebuilt,
+                None => {
+                    &*shards.insert(context.pieces.rebuild((&tier, code), (inode, &segment)).await)
+                }
+            };
+            let shard = match rebuilt {
+                Ok(shards) => shards[place].clone(),
+                // Its other blocks can still be read, and it must not keep a node from leaving.
+                Err(ShelfError::Missing) => match context.pieces.shard(code, &segment, old).await {
+                    Ok(shard) => shard,
+                    Err(_) => continue,
                 },
+                Err(error) => return Err(failed(error.clone())),
             };
             let new = Fragment { holder, serial: segment.stripe.next_serial };
             let refused =
@@ -115,18 +123,14 @@ impl Mending {
             if !self.log(inode, &segment, StripeStep::Plan(place as u8, new)).await? {
                 return Err(refused());
             }
-            context
-                .pieces
-                .restore(code, &segment, new, shards[place].clone())
-                .await
-                .map_err(failed)?;
+            context.pieces.restore(code, &segment, new, shard).await.map_err(failed)?;
             if !self.log(inode, &segment, StripeStep::Moved(new)).await? {
                 return Err(refused());
             }
             metrics::counter!("ministry_minister_replaced_fragments_total").increment(1);
             (segment.stripe.fragments[place], segment.stripe.next_serial) = (new, new.serial + 1);
         }
-        result
+        if shards == Some(Err(ShelfError::Missing)) { Err(Unmended::Lost) } else { result }
     }
 
     /// Ends a repair that has failed, and deletes the loose fragments whose holders answer.

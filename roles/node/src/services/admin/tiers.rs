@@ -11,7 +11,7 @@ use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::{BeatStep, Place, Tier, TierChange, TierId, TierUsage, Tiers};
 use ministry_wire::admin::AdminError;
 use ministry_wire::node::NodeClient;
-use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, check_fit, check_pruning};
+use ministry_wire::tiers::{BUCKET_TEST_TIME_MAX, check_fit, check_pruning, may_have_successor};
 
 use super::{AdminService, refused};
 use crate::cold_status;
@@ -125,7 +125,16 @@ impl AdminService {
         if self.log.government().is_revoked(node) {
             return Ok(());
         }
-        match Box::pin(cold_status::take(&self.status)).await.fragments_at(node) {
+        let cold = Box::pin(cold_status::take(&self.status)).await;
+        let map = Arc::clone(&self.log.map().borrow());
+        let runs = map.nodes.get(&node).is_some_and(|of| of.condition == NodeCondition::Alive);
+        let usages = cold.census.iter().flat_map(|of| of.tiers.values());
+        let mut holders = usages.flat_map(|of| of.fragments.keys());
+        match cold.fragments_at(node) {
+            Some(0) if runs && holders.any(|of| may_have_successor(&map, *of)) => Err(
+                "the node may have the fragments of an earlier identity, which are not rebuilt yet"
+                    .to_owned(),
+            ),
             Some(0) => Ok(()),
             Some(count) => Err(format!("the node holds {count} fragments of cold data")),
             None => Err("a minister has not counted the node's fragments of cold data".to_owned()),

@@ -121,7 +121,11 @@ impl ColdData {
                 let seat = errand.uses_tier().then(|| self.waiting.try_acquire());
                 let is_patient = usage != Use::Write && !matches!(seat, Some(Err(_)));
                 let until = if is_patient { until } else { until.min(Instant::now() + patience) };
-                begun.ended(until).await.ok_or_else(|| waiting(text))??;
+                let ended = begun.ended(until).await.unwrap_or_else(|| Err(waiting(text)));
+                if ended.is_err() && usage == Use::Read && !is_of_snapshot(request) {
+                    master.check_uncut(request.truncate_sequence()).await?;
+                }
+                ended?;
             }
             master.check_serves()?;
             let entered = master.replication().ranges.enter(master.object, claim.clone())?;
@@ -163,6 +167,12 @@ fn use_of(request: &DataRequest, payload: usize) -> Option<(Use, Range<u64>)> {
 type Checked<T> = Result<Result<T, Vec<Errand>>, DataError>;
 
 impl Master {
+    /// Ends a waiting read after a cut, which passes the gate unseen. The kernel of the cutting program can be waiting for it.
+    async fn check_uncut(&self, sequence: u64) -> Result<(), DataError> {
+        let current = self.replication().local.position(self.object, 0).await?.0;
+        (current <= sequence).then_some(()).ok_or(DataError::StaleTruncate { current })
+    }
+
     /// Returns the records of the chunks that a request uses, and the horizon.
     fn look_up(
         &self,

@@ -5,19 +5,15 @@
 //!
 //! # Invariants
 //!
-//! To void one reply is to void all that are under way. So none is voided after a cut, which only a reply tells the kernel.
+//! To void one reply is to void all that are under way. So none is voided after a cut or a change of the permissions, which
+//! only a reply tells the kernel.
 
 use ministry_types::Attributes;
 use ministry_types::cold::is_marked;
 
-/// See the module.
+/// The last reply. `None`: the kernel has needed one since the file was opened.
 #[derive(Debug, Default)]
-pub(super) struct ReplyFilter {
-    last: Option<Attributes>,
-    /// The kernel may lack the mode, the owner or the links of the last reply.
-    is_in_doubt: bool,
-    was_cut: bool,
-}
+pub(super) struct ReplyFilter(Option<Attributes>);
 
 /// What the kernel should not learn from a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +27,7 @@ pub(super) enum Withheld {
 
 impl ReplyFilter {
     pub fn new(at_open: Option<Attributes>) -> ReplyFilter {
-        ReplyFilter { last: at_open, ..ReplyFilter::default() }
+        ReplyFilter(at_open)
     }
 
     /// Records a reply. `sizes`: the least and the largest size that the kernel may have. `is_busy`: requests for pages are open.
@@ -42,16 +38,62 @@ impl ReplyFilter {
         is_busy: bool,
     ) -> Withheld {
         let used = |of: &Attributes| (of.permissions, of.uid, of.gid, of.links);
-        let last = self.last.replace(now.clone()).filter(|last| used(last) == used(now));
-        self.was_cut |= now.size < largest;
-        self.is_in_doubt |= last.is_none();
-        let is_cold = is_marked(now.layout.truncate_sequence());
-        match last.filter(|_| is_cold && !self.was_cut && now.size == least) {
-            Some(last) if last.mtime != now.mtime && (is_busy || !self.is_in_doubt) => {
-                Withheld::NewTime
-            }
+        self.0.take_if(|last| used(last) != used(now) || now.size < largest);
+        let last = self.0.as_mut().map(|last| std::mem::replace(&mut last.mtime, now.mtime));
+        match last.filter(|_| is_marked(now.layout.truncate_sequence()) && now.size == least) {
+            Some(mtime) if mtime != now.mtime => Withheld::NewTime,
             Some(_) if is_busy => Withheld::AnyTime,
             _ => Withheld::Nothing,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::cold::MARKED;
+    use ministry_types::{FileKind, InodeId, Layout, Timestamp, TruncateMark};
+
+    use super::*;
+
+    #[test]
+    fn nothing_is_withheld_after_the_kernel_has_needed_a_reply() {
+        let (time, truncates) = (Timestamp(1), vec![TruncateMark { sequence: MARKED, size: 0 }]);
+        let cold = Attributes {
+            inode: InodeId(2),
+            kind: FileKind::Regular,
+            permissions: 0o644,
+            uid: 0,
+            gid: 0,
+            links: 1,
+            size: 9,
+            allocated_bytes: 0,
+            atime: time,
+            mtime: time,
+            ctime: time,
+            btime: time,
+            device: 0,
+            layout: Layout::Chunked { chunk_bytes: 1 << 26, truncates },
+        };
+        let changes: [fn(&mut Attributes); 5] = [
+            |_| {},
+            |of| of.size -= 1,
+            |of| of.permissions = 0,
+            |of| of.uid = 1,
+            |of| of.links = 2,
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let (mut filter, mut now) = (
+                ReplyFilter::new(Some(cold.clone())),
+                Attributes { mtime: Timestamp(2), ..cold.clone() },
+            );
+            change(&mut now);
+            let found = [cold.size, now.size].map(|size| filter.judge(&now, [size; 2], true));
+            let expected = if number == 0 {
+                [Withheld::NewTime, Withheld::AnyTime]
+            } else {
+                [Withheld::Nothing; 2]
+            };
+            assert_eq!(found, expected, "change {number}");
         }
     }
 }
