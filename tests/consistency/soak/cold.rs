@@ -20,7 +20,11 @@ pub fn change_policy(scene: &Scene, random: &mut SmallRng) -> bool {
     let _no_fault = scene.cluster.lock();
     let was_cold = scene.json("status")["contents"]["cold_bytes"].as_u64() > Some(0);
     if was_cold && random.random_bool(0.3) {
-        scene.ctl("tier set :/ hot --wait").ok();
+        let ended = scene.ctl("tier set :/ hot --wait").run();
+        let look = || {
+            ["tier status", "doctor", "ministries"].map(|words| scene.ctl(words).run().out).concat()
+        };
+        assert!(ended.status.success(), "{ended}\n{}", look());
     }
     // With such quick beats, an outage leaves a gap.
     scene.ctl("tier claim cloud").ok();

@@ -155,6 +155,18 @@ async fn a_read_from_before_a_cut_is_refused_if_the_object_or_the_record_has_tha
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_thaw_notices_a_commit_that_its_master_has_missed() {
+    let mut file = ColdFile::new().await;
+    let set = |file: &ColdFile, stage| file.logged.lock().segments[0].stage = stage;
+    file.lose_power();
+    set(&file, Stage::Copying);
+    file.read(&[MARK]).await.unwrap();
+    set(&file, Stage::Cold { is_released: false });
+    file.order(ColdOrder::Thaw(file.record().id)).await;
+    assert!(file.record().is_retired());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_thaw_is_durable_when_its_record_is_retired() {
     let mut file = ColdFile::new().await;
     file.order(ColdOrder::Thaw(file.record().id)).await;

@@ -19,6 +19,8 @@ use crate::runner::{Backoff, Failure, Job, Step, until};
 const PAGE_RECORDS: usize = 256;
 /// Pause between two passes.
 const PAUSE: Duration = Duration::from_millis(500);
+/// The longest one after a failure. A command that waits for a policy gives up after a minute without progress.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// The pause after a page, as a multiple of the time in which it was read.
 const PAGE_REST: u32 = 49;
 
@@ -34,7 +36,7 @@ pub(super) struct Tender<'a> {
 }
 
 impl Job for Tender<'_> {
-    const RETRY: Option<Backoff> = Some(Backoff { first: PAUSE, longest: Duration::from_mins(1) });
+    const RETRY: Option<Backoff> = Some(Backoff { first: PAUSE, longest: RETRY_PAUSE_MAX });
     const RESTS_FIRST: bool = true;
 
     async fn step(&mut self) -> Result<Step, Failure> {

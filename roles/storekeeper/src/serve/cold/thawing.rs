@@ -18,8 +18,12 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 impl Master {
     /// Retires a record. It also succeeds if the record has changed meanwhile, so the caller looks at it again.
     pub(super) async fn thaw(&self, start: u64, id: SegmentId) -> Result<(), DataError> {
-        let tier = self.load(start / CHUNK_BYTES, 0).await?.get(id).map(|of| of.tier);
-        let Some(tier) = tier else { return Ok(()) };
+        let mut record = self.load(start / CHUNK_BYTES, 0).await?.get(id).cloned();
+        // A commit that had no answer can have been logged since the last load.
+        if !record.as_ref().is_some_and(Segment::is_in_tier) {
+            record = self.reload(start, id).await?;
+        }
+        let Some(Segment { tier, .. }) = record else { return Ok(()) };
         let _turn = self.cold.thawing.take(tier).await;
         let chunk = self.load(start / CHUNK_BYTES, 0).await?;
         let Some(known) = chunk.get(id).filter(|of| of.is_in_tier()) else { return Ok(()) };

@@ -122,10 +122,12 @@ impl BlockFiles {
         let mut counts = self.counts.lock();
         let chunk_blocks = counts.chunk_bytes / BLOCK;
         for block in blocks {
-            let chunk = block.checked_div(chunk_blocks);
-            if let Some(count) = chunk.and_then(|chunk| counts.blocks.get_mut(&chunk)) {
-                assert!(*count > 0, "an allocated block was counted");
-                *count -= 1;
+            let Some(chunk) = block.checked_div(chunk_blocks) else { break };
+            match counts.blocks.get_mut(&chunk) {
+                // The checksum of a hole can be damaged after the count.
+                Some(0) => _ = counts.blocks.remove(&chunk),
+                Some(count) => *count -= 1,
+                None => {}
             }
         }
         Ok(())

@@ -65,6 +65,17 @@ fn a_full_disk_says_so_when_room_is_kept_and_not_when_it_is_written() {
 }
 
 #[test]
+fn a_punch_survives_a_hole_whose_checksum_is_damaged_after_the_count() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk);
+    store.write(OBJECT, 2 * BLOCK, &pattern(BLOCK_BYTES, 3), None, &[]).unwrap();
+    assert_eq!(allocated_blocks(&store, 0), 1);
+    assert!(disk.damage(&format!("{}.sum", object_path(OBJECT)), 4096 + 4, 4));
+    change(&store, 0..3 * BLOCK, SpaceChange::Punch);
+    assert_eq!(allocated_blocks(&store, 0), 0);
+}
+
+#[test]
 fn a_punched_range_is_zeros_and_only_whole_blocks_lose_their_room() {
     let disk = MemoryDisk::default();
     let store = open(&disk);
