@@ -418,17 +418,20 @@ assert hot[0] == 0
 for name in range(20):
     threading.Thread(target=os.sendfile, args=(null, os.open(str(name), os.O_RDONLY), 0, 1)).start()
 time.sleep(2)
-for name in range(20):
+for name in range(2, 20):
     os.chmod(f"{other}/{name}", 0o600)
 os.pwrite(os.open(f"{other}/hot", os.O_WRONLY | os.O_SYNC), b"\1", 0)
 while hot[0] == 0:
     time.sleep(0.1)
+# Another mount has changed it, so its pages must go first.
+look = threading.Thread(target=os.stat, args=("2",))
+look.start()
 subprocess.run("cp /bin/true 1", shell=True, check=True)
 fio = subprocess.Popen("fio --name=n --filename=.snapshots/s/0 --readonly --rw=randread --direct=1 --ioengine=libaio "
                        "--bs=512 --iodepth=300 --io_size=150k", shell=True)
 time.sleep(3)
 subprocess.run("cp /bin/true program && ./program", shell=True, check=True)
-assert fio.poll() is None
+assert fio.poll() is None and look.is_alive()
 open(sys.argv[2], "w")
 assert fio.wait() == 0"#;
     let (mut bucket, mut cluster) = start();

@@ -127,12 +127,12 @@ impl AdminService {
         }
         let cold = Box::pin(cold_status::take(&self.status)).await;
         let map = Arc::clone(&self.log.map().borrow());
-        let runs = map.nodes.get(&node).is_some_and(|of| of.condition == NodeCondition::Alive);
         let usages = cold.census.iter().flat_map(|of| of.tiers.values());
         let mut holders = usages.flat_map(|of| of.fragments.keys());
         match cold.fragments_at(node) {
-            Some(0) if runs && holders.any(|of| may_have_successor(&map, *of)) => Err(
-                "the node may have the fragments of an earlier identity, which are not rebuilt yet"
+            Some(0) if holders.any(|of| may_have_successor(&map, *of)) => Err(
+                "the node may have the fragments of an earlier identity, which are not rebuilt yet: 'ministryctl tier check' \
+                 shows whether they can be"
                     .to_owned(),
             ),
             Some(0) => Ok(()),

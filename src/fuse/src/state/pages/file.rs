@@ -89,6 +89,10 @@ struct State {
     ended: u64,
     /// The last one that had ended when a `stat` lost its patience.
     stalled_after: Option<u64>,
+    /// The newest ctime that is that of the pages, or of a write from here.
+    own_ctime: Option<Timestamp>,
+    /// The corrections up to this one may be for the changes of others.
+    foreign: u64,
     /// The thread of the last one that has begun.
     thread: i32,
     /// The next correction drops the pages, whatever their age.
@@ -110,8 +114,9 @@ impl State {
             && self.pages.is_some_and(|ctime| ctime != now.ctime)
     }
 
+    /// Returns whether the corrections wait for requests, and would show nothing new.
     fn is_stalled(&self) -> bool {
-        self.stalled_after == Some(self.ended) && self.transfers > 0
+        self.stalled_after == Some(self.ended) && self.transfers > 0 && self.foreign <= self.ended
     }
 
     fn extend(&mut self, size: u64) {
@@ -224,12 +229,26 @@ impl KernelFile {
     pub fn gets_pages(self: &Arc<Self>) {
         let ctime = self.context.client.known(self.inode).map_or(Timestamp(0), |of| of.ctime);
         let is_first = {
-            let pages = &mut self.state.lock().pages;
+            let State { pages, own_ctime, .. } = &mut *self.state.lock();
+            *own_ctime = own_ctime.filter(|_| pages.is_some()).or(Some(ctime));
             pages.replace(pages.map_or(ctime, |oldest| oldest.min(ctime))).is_none()
         };
         if self.context.client.coverage(self.inode) != Coverage::Leased {
             self.doubt(if is_first { POLL_SOON } else { POLL_LATE });
         }
+    }
+
+    /// Records that a write from here has ended.
+    pub fn has_written(&self) {
+        let ctime = self.context.client.known(self.inode).map(|of| of.ctime);
+        self.state.lock().own_ctime = ctime;
+    }
+
+    /// Begins to drop all pages, because another client is about to change the file.
+    pub fn recall(self: &Arc<Self>) {
+        self.drop_pages();
+        let mut state = self.state.lock();
+        state.foreign = state.requested;
     }
 
     /// Begins to drop all pages.
@@ -270,6 +289,9 @@ impl KernelFile {
             let shrinks = occasion != Occasion::Unasked && now.size < state.told_size;
             if !shrinks && (now.size > state.least_size || state.is_stale(&now, coverage)) {
                 self.request(&mut state);
+            }
+            if state.own_ctime != Some(now.ctime) {
+                state.foreign = state.requested;
             }
         }
         let number = self.state.lock().requested;

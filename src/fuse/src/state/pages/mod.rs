@@ -316,6 +316,9 @@ impl Pages {
             piece.written(end);
         }
         file.extended(end);
+        if file.has_pages() {
+            file.has_written();
+        }
         if !is_cached {
             // Many later kernels keep a page that was read during the write.
             file.drop_range(offset..if appends { u64::MAX } else { end }).await;
@@ -357,6 +360,7 @@ impl Pages {
             file.drop_pages();
             return Err(error);
         }
+        file.has_written();
         if self.wants_twins(inode) {
             self.with_twins(move |twins| twins.written(inode, offset, &data)).await?;
         }
@@ -426,7 +430,7 @@ impl OuterCache for Pages {
         let (files, mut recalled) = (self.files.lock(), Vec::new());
         inodes.iter().for_each(|inode| self.closed.lock().lease_ended(Some(*inode)));
         for open in inodes.iter().filter_map(|inode| files.get(inode)) {
-            open.file.drop_pages();
+            open.file.recall();
             if open.readable > 0 {
                 open.file.doubt(POLL_SOON);
                 recalled.push(Arc::clone(&open.file));
