@@ -430,7 +430,7 @@ subprocess.run("cp /bin/true 1", shell=True, check=True)
 fio = subprocess.Popen("fio --name=n --filename=.snapshots/s/0 --readonly --rw=randread --direct=1 --ioengine=libaio "
                        "--bs=512 --iodepth=300 --io_size=150k", shell=True)
 time.sleep(3)
-subprocess.run("cp /bin/true program && ./program", shell=True, check=True)
+subprocess.run("set -e; cp /bin/true program; ./program", shell=True, check=True)
 assert fio.poll() is None and look.is_alive()
 open(sys.argv[2], "w")
 assert fio.wait() == 0"#;
