@@ -231,15 +231,18 @@ fn the_old_fragments_of_a_new_identity_stay_while_a_piece_needs_them() {
     for path in &others[..3] {
         File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
     }
+    // The id of a node is read from its folder at the first call.
+    let known = Vec::from_iter((0..7).map(|of| cluster.id(of).to_owned()));
     rejoin(&mut cluster, node);
     fs::remove_dir_all(data.join("damaged")).unwrap();
     wait::until_true(PATIENCE, "a repair fails", || {
         status(&cluster)["unreadable_bytes"] == SEGMENT
     });
-    let (known, list) =
-        (Vec::from_iter((0..7).map(|of| cluster.id(of))), cluster.json(&["node", "list"]));
-    let mut ids = list["nodes"].as_array().unwrap().iter().filter_map(|of| of["node"].as_str());
-    let new = ids.find(|id| !known.contains(id)).unwrap();
+    let new = &wait::until(PATIENCE, "the new identity is listed", || {
+        let list = cluster.json(&["node", "list"]);
+        let ids = list["nodes"].as_array().unwrap().iter().filter_map(|of| of["node"].as_str());
+        ids.map(str::to_owned).find(|id| !known.contains(id))
+    });
     cluster.ctl(&["--timeout", "120s", "node", "drain", new, "--wait"]).within(PATIENCE).ok();
     let refused = cluster.ctl(&["node", "remove", new]).fails();
     assert!(refused.err.contains("an earlier identity"), "{refused}");

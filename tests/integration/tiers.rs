@@ -285,6 +285,30 @@ fn the_other_segments_of_a_file_with_a_lost_piece_come_back() {
 }
 
 #[test]
+fn the_piece_of_a_thaw_that_a_node_has_missed_stays_until_it_is_pruned() {
+    let (bucket, mut cluster) = start();
+    write_files(cluster.mount(0), 2);
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    cluster.kill_node(2);
+    Program::script("echo new | dd of=0 conv=notrunc,fsync").dir(cluster.mount(0)).ok();
+    wait::until_true(PATIENCE, "it is held", || status(&cluster)["held_bytes"] == SEGMENT);
+    assert!(tier(&cluster, "prune cloud").fails().err.contains("not in sync"));
+    cluster.bring_back(2);
+    // Younger garbage shows that the waiting time has passed.
+    tier(&cluster, "claim cloud").ok();
+    fs::remove_file(cluster.mount(0).join("1")).unwrap();
+    wait::until_true(PATIENCE, "the other piece is deleted", || {
+        let now = status(&cluster);
+        now["cold_bytes"] == 0 && now["garbage_bytes"] == now["held_bytes"]
+    });
+    tier(&cluster, "prune cloud --dry-run").ok();
+    assert_eq!(bucket.list("/pieces/").len(), 1);
+    tier(&cluster, "prune cloud").ok();
+    wait::until_true(PATIENCE, "the tier is empty", || bucket.list("/pieces/").is_empty());
+}
+
+#[test]
 fn a_bucket_that_can_be_listed_and_refuses_other_requests_is_reported() {
     let (bucket, cluster) = start();
     write_files(cluster.mount(0), 1);
@@ -379,6 +403,60 @@ pages.flush()"#;
 }
 
 #[test]
+fn the_other_pages_of_a_file_stay_current_while_one_waits_for_the_bucket() {
+    /// Its arguments are the file on another mount, the last hot byte before a cold one, and a file that it creates at the end.
+    const READS: &str = r#"
+import mmap, os, sys, threading, time
+file, other, edge = os.open("file", os.O_RDONLY), os.open(sys.argv[1], os.O_WRONLY | os.O_SYNC), int(sys.argv[2])
+pages, copy = mmap.mmap(file, 0, prot=mmap.PROT_READ), os.memfd_create("copy")
+pages.madvise(mmap.MADV_RANDOM)
+places = [0, len(pages) - 1]
+[pages[at] for at in places]
+waiting = threading.Thread(target=os.sendfile, args=(copy, file, edge, 2))
+waiting.start()
+time.sleep(1)
+for value in range(1, 7):
+    for at in places + [edge]:
+        os.pwrite(other, bytes([value]), at)
+    if value % 2:
+        assert os.fstat(file).st_mtime_ns == os.fstat(other).st_mtime_ns
+        assert [pages[at] for at in places] == [value] * 2
+    while [pages[at] for at in places] != [value] * 2:
+        time.sleep(0.1)
+os.fstat(file)
+assert waiting.is_alive()
+open(sys.argv[3], "w")
+waiting.join()
+assert os.pread(copy, 1, 0) == bytes([value])"#;
+    let (mut bucket, mut cluster) = start();
+    let (other, sign) = (cluster.mount(0).join("file"), cluster.scratch().join("sign"));
+    // Reading ahead at one place does not reach the next.
+    let (file, edge) = (File::create_new(&other).unwrap(), 32 * SEGMENT as u64 - 1);
+    file.write_all_at(&tree::bytes(1, SEGMENT), edge + 1).unwrap();
+    file.set_len(2 * edge).and_then(|()| file.sync_all()).unwrap();
+    drop(file);
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    for options in ["hard", "hard,cache=none"] {
+        let number = cluster.add_mount_with(options);
+        // The masters forget what they have fetched.
+        cluster.kill_all(false);
+        cluster.start_all();
+        bucket.gateway.signal(libc::SIGSTOP);
+        let reads = Program::new("python3").args(["-c", READS]).arg(&other).arg(edge.to_string());
+        let reads = reads.arg(&sign).dir(cluster.mount(number));
+        std::thread::scope(|scope| {
+            let reading = scope.spawn(|| reads.within(PATIENCE).ok());
+            wait::until_true(PATIENCE, "the pages are current", || {
+                sign.exists() || reading.is_finished()
+            });
+            bucket.gateway.signal(libc::SIGCONT);
+        });
+        fs::remove_file(&sign).unwrap();
+    }
+}
+
+#[test]
 fn the_kernel_learns_each_cut_of_a_mapped_cold_file() {
     const ROUNDS: &str = r#"
 import mmap, os, sys, threading
@@ -423,15 +501,13 @@ for name in range(2, 20):
 os.pwrite(os.open(f"{other}/hot", os.O_WRONLY | os.O_SYNC), b"\1", 0)
 while hot[0] == 0:
     time.sleep(0.1)
-# Another mount has changed it, so its pages must go first.
-look = threading.Thread(target=os.stat, args=("2",))
-look.start()
+assert os.stat("2").st_mode & 0o777 == 0o600
 subprocess.run("cp /bin/true 1", shell=True, check=True)
 fio = subprocess.Popen("fio --name=n --filename=.snapshots/s/0 --readonly --rw=randread --direct=1 --ioengine=libaio "
                        "--bs=512 --iodepth=300 --io_size=150k", shell=True)
 time.sleep(3)
 subprocess.run("set -e; cp /bin/true program; ./program", shell=True, check=True)
-assert fio.poll() is None and look.is_alive()
+assert fio.poll() is None
 open(sys.argv[2], "w")
 assert fio.wait() == 0"#;
     let (mut bucket, mut cluster) = start();

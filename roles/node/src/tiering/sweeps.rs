@@ -12,6 +12,8 @@ use tokio::time::Instant;
 const REJOINS_WITHIN: Duration = Duration::from_secs(30);
 /// Further deletions are sent again each time.
 const SWEPT_MAX: usize = 1 << 18;
+/// With more holders, the waits of all begin anew.
+const DEPARTED_MAX: usize = 4096;
 
 /// See the module.
 #[derive(Default)]
@@ -42,6 +44,9 @@ impl Sweeps {
         if map.nodes.get(&holder).is_some_and(|of| of.condition == NodeCondition::Down) {
             self.departed.remove(&holder);
         }
+        if self.departed.len() > DEPARTED_MAX {
+            self.departed.clear();
+        }
         let since = *self.departed.entry(holder).or_insert(now);
         let is_final = with(NodeCondition::Down).next().is_none() && now - since >= REJOINS_WITHIN;
         (if self.swept.contains(&name) { Vec::new() } else { alive }, is_final)
@@ -52,5 +57,53 @@ impl Sweeps {
         if nodes == self.alive && self.swept.len() < SWEPT_MAX {
             self.swept.insert(name);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ministry_types::cold::SegmentId;
+    use ministry_types::government::{NodeEntry, NodeProfile};
+
+    use super::*;
+
+    const NAME: FragmentName = (SegmentId([1; 16]), 0);
+
+    fn map(conditions: &[NodeCondition]) -> ClusterMap {
+        let profile = NodeProfile {
+            address: ([127, 0, 0, 1], 1).into(),
+            metrics_address: None,
+            failure_domain: String::new(),
+            offers_metadata: false,
+            storage_weight: 1.0,
+            version: String::new(),
+            feature_level: 4,
+            stores: None,
+        };
+        let entry = |(number, &condition)| {
+            let profile = profile.clone();
+            (
+                NodeId(number),
+                NodeEntry { profile, condition, elector: false, draining: false, share: 100 },
+            )
+        };
+        ClusterMap { nodes: (1..).zip(conditions).map(entry).collect(), ..ClusterMap::default() }
+    }
+
+    #[test]
+    fn a_deletion_is_final_only_when_each_successor_has_had_it() {
+        use NodeCondition::{Alive, Down, Revoked};
+        let (mut sweeps, start) = (Sweeps::default(), Instant::now());
+        let mut sweep = |conditions: &[NodeCondition], waits: u32| {
+            let now = start + REJOINS_WITHIN * waits;
+            let (nodes, is_final) = sweeps.begin(&map(conditions), NodeId(1), NAME, now);
+            sweeps.end(&nodes, NAME);
+            (nodes.len(), is_final)
+        };
+        assert_eq!(sweep(&[Down, Alive], 0), (1, false));
+        assert_eq!(sweep(&[Down, Alive], 1), (0, false));
+        assert_eq!(sweep(&[Revoked, Alive], 1), (0, false), "it can be joining again");
+        assert_eq!(sweep(&[Revoked, Alive, Down], 2), (0, false));
+        assert_eq!(sweep(&[Revoked, Alive, Alive], 2), (2, true));
     }
 }

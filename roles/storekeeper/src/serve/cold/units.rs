@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,8 @@ use tokio::time::sleep;
 use super::master::{Master, waiting};
 
 const CACHED_BYTES_MAX: usize = 64 << 20;
+/// A unit is forgotten if nobody has read it for one whole such interval.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(15);
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 
 /// A piece, and the number of one of its units.
@@ -28,7 +31,8 @@ pub(super) struct Units(Mutex<Cached>);
 
 #[derive(Default)]
 struct Cached {
-    units: BTreeMap<UnitId, Bytes>,
+    /// With whether each was used in this interval.
+    units: BTreeMap<UnitId, (Bytes, bool)>,
     /// The oldest first.
     order: VecDeque<UnitId>,
     bytes: usize,
@@ -36,21 +40,41 @@ struct Cached {
 
 impl Units {
     pub(super) fn get(&self, id: UnitId) -> Option<Bytes> {
-        self.0.lock().units.get(&id).cloned()
+        let mut cached = self.0.lock();
+        let (blocks, is_used) = cached.units.get_mut(&id)?;
+        *is_used = true;
+        Some(blocks.clone())
     }
 
-    fn insert(&self, id: UnitId, blocks: Bytes) {
+    /// Returns whether it is the first unit. Then the caller runs [`Units::expire`].
+    fn insert(&self, id: UnitId, blocks: Bytes) -> bool {
         let Cached { units, order, bytes } = &mut *self.0.lock();
         if units.contains_key(&id) {
-            return;
+            return false;
         }
+        let is_first = units.is_empty();
         *bytes += blocks.len();
-        units.insert(id, blocks);
+        units.insert(id, (blocks, true));
         order.push_back(id);
         while *bytes > CACHED_BYTES_MAX
             && let Some(oldest) = order.pop_front()
         {
-            *bytes -= units.remove(&oldest).map_or(0, |blocks| blocks.len());
+            *bytes -= units.remove(&oldest).map_or(0, |(blocks, _)| blocks.len());
+        }
+        is_first
+    }
+
+    /// Forgets the units that nobody reads, until none is left.
+    async fn expire(&self) {
+        loop {
+            sleep(EXPIRY_INTERVAL).await;
+            let Cached { units, order, bytes } = &mut *self.0.lock();
+            units.retain(|_, (_, is_used)| std::mem::take(is_used));
+            order.retain(|id| units.contains_key(id));
+            *bytes = units.values().map(|(blocks, _)| blocks.len()).sum();
+            if units.is_empty() {
+                return;
+            }
         }
     }
 }
@@ -127,8 +151,11 @@ impl Master {
         let Some(segment) = chunk.get(id) else { return Ok(()) };
         let _turn = self.cold.fetching.take(segment.tier).await;
         let blocks = Piece::of(self.object.inode, segment).unit(unit);
-        if let Some(blocks) = self.fetch(segment, blocks).await? {
-            self.cold.units.insert((id, unit), blocks);
+        if let Some(blocks) = self.fetch(segment, blocks).await?
+            && self.cold.units.insert((id, unit), blocks)
+        {
+            let cold = Arc::clone(&self.cold);
+            self.cold.tasks.spawn(async move { cold.units.expire().await });
         }
         Ok(())
     }
@@ -146,7 +173,24 @@ mod tests {
     fn the_oldest_units_make_room() {
         let (units, blocks) = (Units::default(), Bytes::from(vec![1; CACHED_BYTES_MAX / 4]));
         let id = |unit| (SegmentId([1; 16]), unit);
-        [0, 1, 1, 2, 3, 4].into_iter().for_each(|unit| units.insert(id(unit), blocks.clone()));
+        [0, 1, 1, 2, 3, 4].into_iter().for_each(|unit| _ = units.insert(id(unit), blocks.clone()));
         assert_eq!([0, 1, 4].map(|unit| units.get(id(unit)).is_some()), [false, true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_unit_stays_only_while_it_is_read() {
+        let (units, id) = (Units::default(), |unit| (SegmentId([1; 16]), unit));
+        let insert = |unit| units.insert(id(unit), Bytes::from_static(b"blocks"));
+        assert_eq!([0, 1].map(insert), [true, false]);
+        let read = async {
+            for _ in 0..5 {
+                sleep(EXPIRY_INTERVAL * 2 / 3).await;
+                assert!(units.get(id(1)).is_some());
+            }
+            assert!(units.get(id(0)).is_none());
+        };
+        tokio::join!(units.expire(), read);
+        assert_eq!(units.0.lock().bytes, 0);
+        assert!(insert(1));
     }
 }

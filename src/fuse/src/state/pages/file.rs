@@ -16,11 +16,13 @@ use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::appends::Appends;
-use super::kernel::Kernel;
+use super::kernel::{Kernel, page_bytes};
 use super::reply_filter::{ReplyFilter, Withheld};
+use super::stall::Stall;
+use super::transfers::{Stage, Transfers};
 
 /// Number of notifications, and of polls, that a mount has under way.
 pub(super) const CONCURRENCY: u32 = 16;
@@ -38,6 +40,10 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 /// Time for which `stat` waits for a correction that may be waiting for a tier.
 const COLD_PATIENCE: Duration = Duration::from_secs(1);
+/// Pause before each bypass of such a correction.
+const BYPASS_PAUSE: Duration = Duration::from_millis(100);
+/// So many bypasses of one correction can get stuck themselves, each behind a new request. Each is given twice the time.
+const STUCK_BYPASSES_MAX: u32 = 10;
 
 /// The reason to correct the kernel's view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,18 +87,11 @@ struct State {
     least_size: u64,
     /// The kernel's size, unless it has ignored a reply.
     told_size: u64,
-    /// Reads and writes of pages that are not answered.
-    transfers: u32,
+    transfers: Transfers,
     /// Numbers of the last correction that was requested, has begun, and has ended.
     requested: u64,
     begun: u64,
     ended: u64,
-    /// The last one that had ended when a `stat` lost its patience.
-    stalled_after: Option<u64>,
-    /// The newest ctime that is that of the pages, or of a write from here.
-    own_ctime: Option<Timestamp>,
-    /// The corrections up to this one may be for the changes of others.
-    foreign: u64,
     /// The thread of the last one that has begun.
     thread: i32,
     /// The next correction drops the pages, whatever their age.
@@ -105,6 +104,7 @@ struct State {
     was_used: bool,
     is_closed: bool,
     replies: ReplyFilter,
+    stall: Stall,
 }
 
 impl State {
@@ -114,22 +114,24 @@ impl State {
             && self.pages.is_some_and(|ctime| ctime != now.ctime)
     }
 
-    /// Returns whether the corrections wait for requests, and would show nothing new.
-    fn is_stalled(&self) -> bool {
-        self.stalled_after == Some(self.ended) && self.transfers > 0 && self.foreign <= self.ended
-    }
-
     fn extend(&mut self, size: u64) {
         (self.least_size, self.told_size) = (self.least_size.max(size), self.told_size.max(size));
     }
 }
 
 /// A request that holds pages, until it is dropped.
-pub(super) struct Transfer<'a>(&'a KernelFile);
+pub(super) struct Transfer<'a>(&'a KernelFile, u64);
+
+impl Transfer<'_> {
+    /// See [`Transfers::finalize`].
+    pub fn finalize(&self) -> bool {
+        self.0.state.lock().transfers.finalize(self.1)
+    }
+}
 
 impl Drop for Transfer<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().transfers -= 1;
+        self.0.state.lock().transfers.end(self.1);
     }
 }
 
@@ -188,7 +190,7 @@ impl KernelFile {
         let (has_pages, mut state) = (self.has_pages(), self.state.lock());
         let sizes = [state.least_size, state.told_size];
         (state.least_size, state.told_size) = (state.least_size.min(now.size), now.size);
-        let is_busy = state.transfers > 0 || state.ended < state.requested;
+        let is_busy = !state.transfers.is_empty() || state.ended < state.requested;
         let withheld = state.replies.judge(now, sizes, is_busy);
         drop(state);
         if has_pages && withheld != Withheld::Nothing {
@@ -220,16 +222,16 @@ impl KernelFile {
         end >= state.least_size
     }
 
-    pub fn begin_transfer(&self) -> Transfer<'_> {
-        self.state.lock().transfers += 1;
-        Transfer(self)
+    pub fn begin_transfer(&self, offset: u64, length: usize, stage: Stage) -> Transfer<'_> {
+        let bytes = offset..offset.saturating_add(length as u64);
+        Transfer(self, self.state.lock().transfers.begin(bytes, page_bytes(), stage))
     }
 
     /// Records that the kernel gets pages. Must be called before their data is read.
     pub fn gets_pages(self: &Arc<Self>) {
         let ctime = self.context.client.known(self.inode).map_or(Timestamp(0), |of| of.ctime);
         let is_first = {
-            let State { pages, own_ctime, .. } = &mut *self.state.lock();
+            let State { pages, stall: Stall { own_ctime, .. }, .. } = &mut *self.state.lock();
             *own_ctime = own_ctime.filter(|_| pages.is_some()).or(Some(ctime));
             pages.replace(pages.map_or(ctime, |oldest| oldest.min(ctime))).is_none()
         };
@@ -241,14 +243,14 @@ impl KernelFile {
     /// Records that a write from here has ended.
     pub fn has_written(&self) {
         let ctime = self.context.client.known(self.inode).map(|of| of.ctime);
-        self.state.lock().own_ctime = ctime;
+        self.state.lock().stall.own_ctime = ctime;
     }
 
     /// Begins to drop all pages, because another client is about to change the file.
     pub fn recall(self: &Arc<Self>) {
         self.drop_pages();
         let mut state = self.state.lock();
-        state.foreign = state.requested;
+        state.stall.foreign = state.requested;
     }
 
     /// Begins to drop all pages.
@@ -283,27 +285,41 @@ impl KernelFile {
 
     /// Makes pages and size match the newest known attributes.
     pub async fn revalidate(self: &Arc<Self>, occasion: Occasion) {
-        if let Some((now, coverage)) = self.look() {
-            let mut state = self.state.lock();
+        let number = self.request_if_outdated(occasion);
+        if occasion != Occasion::Stat || !self.is_cold() {
+            return self.settle(number).await;
+        }
+        let patient_until = Instant::now() + COLD_PATIENCE;
+        while !self.lets_stat_pass(number)
+            && timeout(BYPASS_PAUSE, self.settle(number)).await.is_err()
+        {
+            if Instant::now() >= patient_until {
+                let mut state = self.state.lock();
+                state.stall.noticed_after = Some(state.ended);
+            }
+        }
+    }
+
+    /// Returns the number of the correction after which the kernel's view is current.
+    fn request_if_outdated(self: &Arc<Self>, occasion: Occasion) -> u64 {
+        let (found, mut state) = (self.look(), self.state.lock());
+        if let Some((now, coverage)) = found {
             // Only a reply lowers the size, and a notification would void it. The kernel then drops the pages itself.
             let shrinks = occasion != Occasion::Unasked && now.size < state.told_size;
             if !shrinks && (now.size > state.least_size || state.is_stale(&now, coverage)) {
                 self.request(&mut state);
             }
-            if state.own_ctime != Some(now.ctime) {
-                state.foreign = state.requested;
+            if state.stall.own_ctime != Some(now.ctime) {
+                state.stall.foreign = state.requested;
             }
         }
-        let number = self.state.lock().requested;
-        if occasion != Occasion::Stat || !self.is_cold() {
-            return self.settle(number).await;
-        }
-        while !self.state.lock().is_stalled()
-            && timeout(COLD_PATIENCE, self.settle(number)).await.is_err()
-        {
-            let mut state = self.state.lock();
-            state.stalled_after = Some(state.ended);
-        }
+        state.requested
+    }
+
+    fn lets_stat_pass(&self, number: u64) -> bool {
+        let (now, state) = (self.context.client.known(self.inode), self.state.lock());
+        let has_grown = now.is_none_or(|now| now.size > state.least_size);
+        !state.transfers.is_empty() && state.stall.lets_stat_pass([number, state.ended], has_grown)
     }
 
     /// Waits for the requested corrections, but not if they wait for a request in turn.
@@ -312,7 +328,7 @@ impl KernelFile {
         while timeout(BLOCKED_AFTER, self.settle(number)).await.is_err() {
             let suspect = {
                 let state = self.state.lock();
-                (state.begun > state.ended && state.transfers > 0).then_some(state.thread)
+                (state.begun > state.ended && !state.transfers.is_empty()).then_some(state.thread)
             };
             let is_blocked = suspect.is_some_and(|thread| !is_runnable(thread));
             if (is_blocked && was_blocked) || Instant::now() >= deadline {
@@ -375,7 +391,11 @@ impl KernelFile {
     async fn run_corrections(self: Arc<Self>) {
         loop {
             let number = self.state.lock().requested;
-            self.notify(Self::correct).await;
+            tokio::select! {
+                biased;
+                () = self.notify(Self::correct) => {}
+                () = self.run_bypasses(), if self.is_cold() => {}
+            }
             let mut state = self.state.lock();
             state.ended = number.max(state.begun);
             self.corrected.notify_waiters();
@@ -410,6 +430,35 @@ impl KernelFile {
             drop(state);
             kernel.grow(self.inode, size);
         }
+    }
+
+    /// Keeps the other pages current while a correction is behind those that wait for a tier. It never returns.
+    async fn run_bypasses(self: &Arc<Self>) {
+        let mut stuck = 0;
+        while stuck < STUCK_BYPASSES_MAX {
+            sleep(BYPASS_PAUSE).await;
+            let is_needed = {
+                let state = self.state.lock();
+                state.stall.needs_bypass(state.requested, &state.transfers)
+            };
+            // The other half is left for corrections.
+            let has_turn =
+                self.context.cold_notifications.available_permits() > COLD_CONCURRENCY as usize / 2;
+            if is_needed && has_turn {
+                let ended = timeout(BYPASS_PAUSE * (2 << stuck), self.notify(Self::bypass)).await;
+                stuck += u32::from(ended.is_err());
+            }
+        }
+        std::future::pending().await
+    }
+
+    fn bypass(&self, kernel: &Kernel) {
+        let (number, is_whole, ranges) = {
+            let State { requested, transfers, .. } = &mut *self.state.lock();
+            (*requested, transfers.are_repeatable(), transfers.bypass())
+        };
+        ranges.into_iter().for_each(|bytes| kernel.invalidate(self.inode, bytes));
+        self.state.lock().stall.note_bypass(number, is_whole);
     }
 
     /// Sends notifications from a thread that may block. Does nothing after the mount has ended.
@@ -463,7 +512,13 @@ impl KernelFile {
                     Err(_) => continue,
                 }
             }
-            self.revalidate(Occasion::Unasked).await;
+            // Bypasses need the next polls while a correction waits for a tier.
+            let corrected = self.settle(self.request_if_outdated(Occasion::Unasked));
+            if !self.is_cold() {
+                corrected.await;
+            } else if timeout(BYPASS_PAUSE, corrected).await.is_err() {
+                continue;
+            }
             let mut state = self.state.lock();
             if is_last && !state.has_lapsed {
                 state.poll = None;

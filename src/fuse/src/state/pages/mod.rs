@@ -15,6 +15,8 @@ mod file;
 mod kernel;
 mod reply_filter;
 mod spill;
+mod stall;
+mod transfers;
 mod twins;
 
 use std::collections::HashMap;
@@ -40,6 +42,7 @@ use self::file::{
     COLD_CONCURRENCY, CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON,
 };
 pub(crate) use self::kernel::Kernel;
+use self::transfers::Stage;
 pub(crate) use self::twins::CarriedTwins;
 use self::twins::Twins;
 use crate::kernel::arrivals::Arrivals;
@@ -264,9 +267,33 @@ impl Pages {
         offset: u64,
         length: usize,
     ) -> Result<Bytes, FsError> {
-        let (client, inode) = (&self.context.client, handle.inode());
+        let inode = handle.inode();
         let file = self.find(inode).ok_or(FsError::Stale)?;
-        let _transfer = file.begin_transfer();
+        let transfer = file.begin_transfer(offset, length, Stage::Repeatable);
+        let data = loop {
+            let data = self.read_for_pages(&file, handle, offset, length).await?;
+            if !transfer.finalize() {
+                break data;
+            }
+        };
+        if data.len() < length {
+            file.ends_by(offset + data.len() as u64);
+        }
+        if self.wants_twins(inode) {
+            let data = data.clone();
+            self.with_twins(move |twins| twins.filled(inode, offset, length, &data)).await?;
+        }
+        Ok(data)
+    }
+
+    async fn read_for_pages(
+        &self,
+        file: &Arc<KernelFile>,
+        handle: &FileHandle,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, FsError> {
+        let (client, inode) = (&self.context.client, handle.inode());
         let is_at_end = file.reads_to(offset.saturating_add(length as u64));
         // Only a lease announces the next change. After a recall, it comes with the second query.
         for needs_size in [is_at_end, false] {
@@ -278,15 +305,7 @@ impl Pages {
             file.grow().await;
         }
         file.gets_pages();
-        let data = client.read(handle, offset, length).await?;
-        if data.len() < length {
-            file.ends_by(offset + data.len() as u64);
-        }
-        if self.wants_twins(inode) {
-            let data = data.clone();
-            self.with_twins(move |twins| twins.filled(inode, offset, length, &data)).await?;
-        }
-        Ok(data)
+        client.read(handle, offset, length).await
     }
 
     /// Writes from the memory of a program. `is_cached`: the kernel has also put the data into its pages.
@@ -301,7 +320,7 @@ impl Pages {
         let (client, inode) = (&self.context.client, handle.inode());
         let file = self.find(inode).ok_or(FsError::Stale)?;
         let (end, appends) = (offset.saturating_add(data.len() as u64), handle.flags().append);
-        let _transfer = is_cached.then(|| file.begin_transfer());
+        let _transfer = is_cached.then(|| file.begin_transfer(offset, data.len(), Stage::Final));
         let piece = if appends { Some(file.appends.turn(offset, arrivals).await) } else { None };
         // Before Linux 6.6, a direct write leaves the pages as they are.
         let passes_pages = !is_cached && self.is_buffered.load(Ordering::Relaxed);
@@ -342,7 +361,7 @@ impl Pages {
     ) -> Result<u64, FsError> {
         let (inode, length, pages) = (handle.inode(), data.len() as u64, data.clone());
         let file = self.find(inode).ok_or(FsError::Stale)?;
-        let _transfer = file.begin_transfer();
+        let _transfer = file.begin_transfer(offset, data.len(), Stage::Final);
         let (runs, whole) =
             self.with_twins(move |twins| twins.changes(inode, offset, &pages)).await?;
         if whole > 0 {
