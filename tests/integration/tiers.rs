@@ -406,7 +406,7 @@ pages.flush()"#;
 fn the_other_pages_of_a_file_stay_current_while_one_waits_for_the_bucket() {
     /// Its arguments are the file on another mount, the last hot byte before a cold one, and a file that it creates at the end.
     const READS: &str = r#"
-import mmap, os, sys, threading, time
+import fcntl, mmap, os, sys, threading, time
 file, other, edge = os.open("file", os.O_RDONLY), os.open(sys.argv[1], os.O_WRONLY | os.O_SYNC), int(sys.argv[2])
 pages, copy = mmap.mmap(file, 0, prot=mmap.PROT_READ), os.memfd_create("copy")
 pages.madvise(mmap.MADV_RANDOM)
@@ -418,12 +418,17 @@ time.sleep(1)
 for value in range(1, 7):
     for at in places + [edge]:
         os.pwrite(other, bytes([value]), at)
-    if value % 2:
+    if value % 3 == 1:
         assert os.fstat(file).st_mtime_ns == os.fstat(other).st_mtime_ns
-        assert [pages[at] for at in places] == [value] * 2
+    elif value % 3 == 2:
+        fcntl.lockf(file, fcntl.LOCK_SH)
+        fcntl.lockf(file, fcntl.LOCK_UN)
+    assert value % 3 == 0 or [pages[at] for at in places] == [value] * 2
     while [pages[at] for at in places] != [value] * 2:
         time.sleep(0.1)
-os.fstat(file)
+os.pwrite(other, b"more", len(pages))
+assert os.fstat(file).st_size == len(pages) + 4
+assert os.sendfile(os.memfd_create("tail"), file, len(pages), 9) == 4
 assert waiting.is_alive()
 open(sys.argv[3], "w")
 waiting.join()
@@ -454,6 +459,44 @@ assert os.pread(copy, 1, 0) == bytes([value])"#;
         });
         fs::remove_file(&sign).unwrap();
     }
+}
+
+#[test]
+fn ls_works_behind_the_first_store_to_a_cold_file_and_behind_the_loads_of_many() {
+    /// Its arguments are another mount, and a file that it creates when `stat` has worked.
+    const CALLS: &str = r#"
+import mmap, os, sys, threading, time
+null, stored = os.open("/dev/null", os.O_WRONLY), mmap.mmap(os.open("0", os.O_RDWR), 0)
+if not os.fork():
+    stored[0] ^= 1
+    stored.flush()
+    os._exit(0)
+names = [str(number) for number in range(1, 140)]
+for name in names:
+    threading.Thread(target=os.sendfile, args=(null, os.open(name, os.O_RDONLY), 0, 1)).start()
+time.sleep(3)
+for name in names:
+    os.utime(f"{sys.argv[1]}/{name}", (1, 1))
+time.sleep(1)
+assert all(os.stat(name).st_mtime == 1 for name in names) and os.stat("0").st_size == len(stored)
+os.mkdir(sys.argv[2])
+os.wait()"#;
+    let (mut bucket, mut cluster) = start();
+    let (other, top) = (cluster.mount(0).to_owned(), hard(&mut cluster));
+    (0..140).for_each(|name| {
+        fs::write(other.join(name.to_string()), tree::bytes(name, SEGMENT / 4)).unwrap()
+    });
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    fs::read(top.join("0")).unwrap();
+    bucket.gateway.signal(libc::SIGSTOP);
+    let sign = cluster.scratch().join("sign");
+    let calls = Program::new("python3").args(["-c", CALLS]).args([&other, &sign]).dir(&top);
+    std::thread::scope(|scope| {
+        let calling = scope.spawn(|| calls.within(PATIENCE).ok());
+        wait::until_true(PATIENCE, "stat works", || sign.exists() || calling.is_finished());
+        bucket.gateway.signal(libc::SIGCONT);
+    });
 }
 
 #[test]

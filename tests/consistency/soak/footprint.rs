@@ -13,12 +13,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use ministry_tests::process::Process;
-use ministry_tests::{Cluster, tree, wait};
+use ministry_tests::{Cluster, threads, tree, wait};
 use rustix::fs::{XattrFlags, removexattr, setxattr};
 
 use super::scene::{MOUNTS, NODES, PATIENCE, STATE_CACHE_MIB, SURVIVOR, Scene, UPGRADED};
 
 const GROWTH_MAX: f64 = 1.2;
+/// Each thread of a mount keeps the status files of its last eight callers open. That cache can take longer to fill than the warm-up.
+const STATUS_FILES: usize = 8 * threads::MANY;
 const BALLAST: &str = "user.ballast";
 /// The samples span several of the intervals at which processes return free memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,6 +33,11 @@ impl Footprint {
     pub fn at_rest(scene: &Scene) -> Footprint {
         let (cluster, root) = (&mut *scene.cluster.lock(), &scene.mounts[0]);
         println!("before the log is filled: {:.1?}", Footprint::sample(cluster).0);
+        println!(
+            "status files and other descriptors of mount 0: {:?}",
+            descriptors(cluster.mount_process(0).process())
+        );
+        assert!(cluster.members(1).contains(&SURVIVOR), "the ballast would miss it");
         // The balancer would take the ballast for load.
         scene.ctl("balance off").ok();
         fill_state_cache(root);
@@ -66,9 +73,14 @@ impl Footprint {
 
     fn sample(cluster: &mut Cluster) -> Footprint {
         let mut sample = Footprint::default();
-        sample.add_process(&format!("node {SURVIVOR}"), cluster.running(SURVIVOR));
+        sample.add_process(&format!("node {SURVIVOR}"), cluster.running(SURVIVOR), 0);
         for mount in 0..MOUNTS {
-            sample.add_process(&format!("mount {mount}"), cluster.mount_process(mount).process());
+            let cached = if mount == UPGRADED { 0 } else { STATUS_FILES };
+            sample.add_process(
+                &format!("mount {mount}"),
+                cluster.mount_process(mount).process(),
+                cached,
+            );
         }
         for node in 0..NODES {
             sample.add(format!("disk MiB of node {node}"), mib(disk_use(&cluster.data(node))));
@@ -76,9 +88,11 @@ impl Footprint {
         sample
     }
 
-    fn add_process(&mut self, name: &str, process: &Process) {
+    /// `cached`: so many status files count, even if fewer are open.
+    fn add_process(&mut self, name: &str, process: &Process, cached: usize) {
         self.add(format!("memory MiB of {name}"), mib(process.memory()));
-        self.add(format!("descriptors of {name}"), descriptors(process));
+        let (status_files, others) = descriptors(process);
+        self.add(format!("descriptors of {name}"), (status_files.max(cached) + others) as f64);
     }
 
     fn add_metrics(&mut self, cluster: &Cluster) {
@@ -121,8 +135,14 @@ fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
-fn descriptors(process: &Process) -> f64 {
-    fs::read_dir(format!("/proc/{}/fd", process.id())).unwrap().count() as f64
+/// Returns the numbers of the status files of callers, and of all others.
+fn descriptors(process: &Process) -> (usize, usize) {
+    let all = Vec::from_iter(fs::read_dir(format!("/proc/{}/fd", process.id())).unwrap().flatten());
+    let targets = all.iter().filter_map(|entry| fs::read_link(entry.path()).ok());
+    let status_files = targets
+        .filter(|of| of.starts_with("/proc") && of.to_string_lossy().contains("/status"))
+        .count();
+    (status_files, all.len() - status_files)
 }
 
 /// Files can vanish meanwhile.

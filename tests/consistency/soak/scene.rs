@@ -14,8 +14,11 @@ use serde_json::Value;
 use super::trees::Trees;
 use super::{operator, services, snapshots};
 
-/// With three, each node holds everything, so its footprint does not depend on placement.
+/// A code needs four.
 pub const NODES: usize = 4;
+/// Each of the first three is in each ministry, so its footprint does not depend on placement.
+const NODE_FLAGS: [&str; NODES] =
+    ["--metadata=true", "--metadata=true", "--metadata=true", "--metadata=false"];
 pub const MOUNTS: usize = 3;
 /// The node that is never restarted, so that its leaks add up.
 pub const SURVIVOR: usize = 2;
@@ -48,8 +51,13 @@ impl Scene {
     pub fn start() -> Scene {
         let threads = Some(threads::MANY);
         let bucket = Bucket::start();
-        let mut cluster =
-            bucket.cluster(Plan { nodes: NODES, mounts: 0, threads, ..Plan::default() });
+        let mut cluster = bucket.cluster(Plan {
+            nodes: NODES,
+            mounts: 0,
+            threads,
+            flags: &NODE_FLAGS,
+            ..Plan::default()
+        });
         cluster.kill_all(false);
         for node in 0..NODES {
             // So little that the balancer sees overload.

@@ -83,7 +83,7 @@ mod tests {
         let entry = |(number, &condition)| {
             let profile = profile.clone();
             (
-                NodeId(number),
+                NodeId([number; 32]),
                 NodeEntry { profile, condition, elector: false, draining: false, share: 100 },
             )
         };
@@ -96,7 +96,7 @@ mod tests {
         let (mut sweeps, start) = (Sweeps::default(), Instant::now());
         let mut sweep = |conditions: &[NodeCondition], waits: u32| {
             let now = start + REJOINS_WITHIN * waits;
-            let (nodes, is_final) = sweeps.begin(&map(conditions), NodeId(1), NAME, now);
+            let (nodes, is_final) = sweeps.begin(&map(conditions), NodeId([1; 32]), NAME, now);
             sweeps.end(&nodes, NAME);
             (nodes.len(), is_final)
         };

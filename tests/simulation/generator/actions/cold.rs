@@ -135,11 +135,15 @@ fn use_file(stage: &mut Stage<'_>, file: &OpenFile) -> Option<()> {
 /// Compares the bytes, the holes and the allocation of a file with the model, through a mount without a cache.
 fn verify(stage: &mut Stage<'_>, inode: InodeId) -> Option<()> {
     stage.sync(|_| true)?;
-    let file = data::open(stage, Actor::OPERATOR, inode, OpenFlags::READ)?;
+    let file = match stage.model.links(inode) {
+        // Only the mounts that have it open can use a removed file.
+        0 => stage.files.iter().find(|of| of.inode == inode && of.flags.read).cloned()?,
+        _ => data::open(stage, Actor::OPERATOR, inode, OpenFlags::READ)?,
+    };
     data::read_from(stage, file.clone())?;
     let content = stage.model[inode].content.clone();
     let (handle, size) = (file.handle, content.len() as u64);
-    let holes = stage.must(Actor::OPERATOR, |client, _| async move {
+    let holes = stage.must(file.who, |client, _| async move {
         let (mut holes, mut at) = (Vec::new(), 0);
         while let Some(start) = client.seek(&handle, at, true).await? {
             // A search can meet a segment in which the zeros have just become holes.

@@ -6,6 +6,8 @@
 //! * A file has at most one task that corrects, and one that polls.
 //! * The client is never called under the lock of the state, because it takes that lock under its own.
 
+mod bypass;
+
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,7 +18,7 @@ use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::appends::Appends;
 use super::kernel::{Kernel, page_bytes};
@@ -28,6 +30,8 @@ use super::transfers::{Stage, Transfers};
 pub(super) const CONCURRENCY: u32 = 16;
 /// Number of further notifications for cold files, which can wait for a tier. It is half of the runtime's blocking threads.
 pub(super) const COLD_CONCURRENCY: u32 = 256;
+/// Number of bypasses that a mount has under way.
+pub(super) const BYPASS_CONCURRENCY: u32 = 128;
 /// The pause between polls doubles from the first to the second.
 pub(super) const POLL_SOON: Duration = Duration::from_millis(20);
 pub(super) const POLL_LATE: Duration = Duration::from_secs(1);
@@ -40,10 +44,6 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
 /// Time for which `stat` waits for a correction that may be waiting for a tier.
 const COLD_PATIENCE: Duration = Duration::from_secs(1);
-/// Pause before each bypass of such a correction.
-const BYPASS_PAUSE: Duration = Duration::from_millis(100);
-/// So many bypasses of one correction can get stuck themselves, each behind a new request. Each is given twice the time.
-const STUCK_BYPASSES_MAX: u32 = 10;
 
 /// The reason to correct the kernel's view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +64,7 @@ pub(super) struct Context {
     pub kernel: OnceLock<Kernel>,
     pub notifications: Arc<Semaphore>,
     pub cold_notifications: Arc<Semaphore>,
+    pub bypasses: Arc<Semaphore>,
     pub polls: Semaphore,
 }
 
@@ -143,7 +144,9 @@ impl KernelFile {
         pages: Option<Timestamp>,
     ) -> KernelFile {
         let replies = ReplyFilter::new(told);
-        let state = State { pages, least_size: size, told_size: size, replies, ..State::default() };
+        let mut state =
+            State { pages, least_size: size, told_size: size, replies, ..State::default() };
+        state.stall.own_ctime = pages;
         KernelFile {
             inode,
             context,
@@ -232,7 +235,7 @@ impl KernelFile {
         let ctime = self.context.client.known(self.inode).map_or(Timestamp(0), |of| of.ctime);
         let is_first = {
             let State { pages, stall: Stall { own_ctime, .. }, .. } = &mut *self.state.lock();
-            *own_ctime = own_ctime.filter(|_| pages.is_some()).or(Some(ctime));
+            own_ctime.get_or_insert(ctime);
             pages.replace(pages.map_or(ctime, |oldest| oldest.min(ctime))).is_none()
         };
         if self.context.client.coverage(self.inode) != Coverage::Leased {
@@ -240,17 +243,13 @@ impl KernelFile {
         }
     }
 
-    /// Records that a write from here has ended.
+    /// Records that a write from here has ended. After the end of a lease, its ctime can also cover the changes of others.
     pub fn has_written(&self) {
         let ctime = self.context.client.known(self.inode).map(|of| of.ctime);
-        self.state.lock().stall.own_ctime = ctime;
-    }
-
-    /// Begins to drop all pages, because another client is about to change the file.
-    pub fn recall(self: &Arc<Self>) {
-        self.drop_pages();
         let mut state = self.state.lock();
-        state.stall.foreign = state.requested;
+        if state.poll.is_none() {
+            state.stall.own_ctime = ctime;
+        }
     }
 
     /// Begins to drop all pages.
@@ -286,14 +285,14 @@ impl KernelFile {
     /// Makes pages and size match the newest known attributes.
     pub async fn revalidate(self: &Arc<Self>, occasion: Occasion) {
         let number = self.request_if_outdated(occasion);
-        if occasion != Occasion::Stat || !self.is_cold() {
+        if !self.is_cold() {
             return self.settle(number).await;
         }
         let patient_until = Instant::now() + COLD_PATIENCE;
-        while !self.lets_stat_pass(number)
-            && timeout(BYPASS_PAUSE, self.settle(number)).await.is_err()
+        while !self.lets_pass(number, occasion)
+            && timeout(bypass::PAUSE, self.settle(number)).await.is_err()
         {
-            if Instant::now() >= patient_until {
+            if occasion == Occasion::Stat && Instant::now() >= patient_until {
                 let mut state = self.state.lock();
                 state.stall.noticed_after = Some(state.ended);
             }
@@ -316,10 +315,13 @@ impl KernelFile {
         state.requested
     }
 
-    fn lets_stat_pass(&self, number: u64) -> bool {
+    /// Returns whether a call can go on before a correction has ended.
+    fn lets_pass(&self, number: u64, occasion: Occasion) -> bool {
         let (now, state) = (self.context.client.known(self.inode), self.state.lock());
-        let has_grown = now.is_none_or(|now| now.size > state.least_size);
-        !state.transfers.is_empty() && state.stall.lets_stat_pass([number, state.ended], has_grown)
+        let has_size = now.is_some_and(|now| now.size <= state.least_size);
+        let is_needless = occasion == Occasion::Stat && state.stall.hides_nothing(state.ended);
+        !state.transfers.is_empty()
+            && (is_needless || (has_size && state.stall.has_replaced(number)))
     }
 
     /// Waits for the requested corrections, but not if they wait for a request in turn.
@@ -421,9 +423,16 @@ impl KernelFile {
         if drops {
             metrics::counter!("ministry_fuse_invalidations_total").increment(1);
             kernel.invalidate(self.inode, 0..u64::MAX);
+            let mut state = self.state.lock();
+            state.stall.own_ctime = state.pages;
         }
+        self.raise_size(kernel, now.size);
+    }
+
+    /// `size`: that from before the pages were dropped.
+    fn raise_size(&self, kernel: &Kernel, size: u64) {
         // The file may have been truncated meanwhile.
-        let size = self.context.client.known(self.inode).map_or(0, |of| of.size.min(now.size));
+        let size = self.context.client.known(self.inode).map_or(0, |of| of.size.min(size));
         let mut state = self.state.lock();
         if size > state.least_size {
             state.extend(size);
@@ -432,39 +441,18 @@ impl KernelFile {
         }
     }
 
-    /// Keeps the other pages current while a correction is behind those that wait for a tier. It never returns.
-    async fn run_bypasses(self: &Arc<Self>) {
-        let mut stuck = 0;
-        while stuck < STUCK_BYPASSES_MAX {
-            sleep(BYPASS_PAUSE).await;
-            let is_needed = {
-                let state = self.state.lock();
-                state.stall.needs_bypass(state.requested, &state.transfers)
-            };
-            // The other half is left for corrections.
-            let has_turn =
-                self.context.cold_notifications.available_permits() > COLD_CONCURRENCY as usize / 2;
-            if is_needed && has_turn {
-                let ended = timeout(BYPASS_PAUSE * (2 << stuck), self.notify(Self::bypass)).await;
-                stuck += u32::from(ended.is_err());
-            }
-        }
-        std::future::pending().await
-    }
-
-    fn bypass(&self, kernel: &Kernel) {
-        let (number, is_whole, ranges) = {
-            let State { requested, transfers, .. } = &mut *self.state.lock();
-            (*requested, transfers.are_repeatable(), transfers.bypass())
-        };
-        ranges.into_iter().for_each(|bytes| kernel.invalidate(self.inode, bytes));
-        self.state.lock().stall.note_bypass(number, is_whole);
-    }
-
     /// Sends notifications from a thread that may block. Does nothing after the mount has ended.
     async fn notify(self: &Arc<Self>, send: impl FnOnce(&Self, &Kernel) + Send + 'static) {
         let Context { notifications, cold_notifications, .. } = &*self.context;
         let turns = if self.is_cold() { cold_notifications } else { notifications };
+        self.notify_with(turns, send).await;
+    }
+
+    async fn notify_with(
+        self: &Arc<Self>,
+        turns: &Arc<Semaphore>,
+        send: impl FnOnce(&Self, &Kernel) + Send + 'static,
+    ) {
         let Ok(permit) = Arc::clone(turns).acquire_owned().await else { return };
         let file = Arc::clone(self);
         let sent = self.context.runtime.spawn_blocking(move || {
@@ -516,7 +504,7 @@ impl KernelFile {
             let corrected = self.settle(self.request_if_outdated(Occasion::Unasked));
             if !self.is_cold() {
                 corrected.await;
-            } else if timeout(BYPASS_PAUSE, corrected).await.is_err() {
+            } else if timeout(bypass::PAUSE, corrected).await.is_err() {
                 continue;
             }
             let mut state = self.state.lock();

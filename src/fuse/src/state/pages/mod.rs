@@ -39,7 +39,8 @@ use tokio::time::{Instant, timeout_at};
 use self::closed::ClosedFiles;
 pub(crate) use self::file::Occasion;
 use self::file::{
-    COLD_CONCURRENCY, CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE, POLL_SOON,
+    BYPASS_CONCURRENCY, COLD_CONCURRENCY, CONCURRENCY, Context, KernelFile, PATIENCE, POLL_LATE,
+    POLL_SOON,
 };
 pub(crate) use self::kernel::Kernel;
 use self::transfers::Stage;
@@ -97,6 +98,7 @@ impl Pages {
                 kernel: OnceLock::new(),
                 notifications: Arc::new(Semaphore::new(CONCURRENCY as usize)),
                 cold_notifications: Arc::new(Semaphore::new(COLD_CONCURRENCY as usize)),
+                bypasses: Arc::new(Semaphore::new(BYPASS_CONCURRENCY as usize)),
                 polls: Semaphore::new(CONCURRENCY as usize),
             }),
             files: Mutex::default(),
@@ -119,10 +121,13 @@ impl Pages {
     /// Ends polls and notifications. A process cannot exit while a notification waits for one of its replies.
     pub(crate) async fn stop(&self) {
         self.files.lock().values().for_each(|open| open.file.close());
-        let Context { notifications, cold_notifications, .. } = &*self.context;
+        let Context { notifications, cold_notifications, bypasses, .. } = &*self.context;
         let until = Instant::now() + ministry_types::limits::OPERATION_TIMEOUT;
-        for (turns, count) in [(notifications, CONCURRENCY), (cold_notifications, COLD_CONCURRENCY)]
-        {
+        for (turns, count) in [
+            (notifications, CONCURRENCY),
+            (cold_notifications, COLD_CONCURRENCY),
+            (bypasses, BYPASS_CONCURRENCY),
+        ] {
             let _all = timeout_at(until, turns.acquire_many(count)).await;
             turns.close();
         }
@@ -449,7 +454,7 @@ impl OuterCache for Pages {
         let (files, mut recalled) = (self.files.lock(), Vec::new());
         inodes.iter().for_each(|inode| self.closed.lock().lease_ended(Some(*inode)));
         for open in inodes.iter().filter_map(|inode| files.get(inode)) {
-            open.file.recall();
+            open.file.drop_pages();
             if open.readable > 0 {
                 open.file.doubt(POLL_SOON);
                 recalled.push(Arc::clone(&open.file));

@@ -1,6 +1,6 @@
 //! Decides what goes on while the correction of a cold file is behind a page that waits for a tier.
 //!
-//! A *bypass* drops all other pages meanwhile. `stat` returns early only if it would learn nothing from the correction. All
+//! A *bypass* drops all other pages meanwhile. A call goes on early only if it would learn nothing from the correction. All
 //! numbers are those of corrections.
 
 use ministry_types::Timestamp;
@@ -10,7 +10,7 @@ use super::transfers::Transfers;
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
-    /// The newest ctime that is that of the pages, or of a write from here.
+    /// The newest ctime that is that of the oldest page, or of a write from here under an unbroken lease.
     pub own_ctime: Option<Timestamp>,
     /// The corrections up to this one may be for the changes of others.
     pub foreign: u64,
@@ -34,10 +34,14 @@ impl Stall {
         self.replaced = self.replaced.max(if is_whole { number } else { 0 });
     }
 
-    /// Returns whether `stat` can return before a correction has ended. `has_grown`: the kernel has yet to learn a larger size.
-    pub fn lets_stat_pass(&self, [wanted, ended]: [u64; 2], has_grown: bool) -> bool {
-        (self.replaced >= wanted && !has_grown)
-            || (self.noticed_after == Some(ended) && self.foreign <= ended)
+    /// Returns whether a bypass has removed all old bytes in the place of this correction.
+    pub fn has_replaced(&self, number: u64) -> bool {
+        self.replaced >= number
+    }
+
+    /// Returns whether the corrections after this one are stuck, and concern no change of another mount.
+    pub fn hides_nothing(&self, ended: u64) -> bool {
+        self.noticed_after == Some(ended) && self.foreign <= ended
     }
 }
 
@@ -49,14 +53,13 @@ mod tests {
     #[test]
     fn after_a_foreign_change_stat_waits_until_no_old_byte_is_left() {
         let mut stall = Stall { noticed_after: Some(0), ..Stall::default() };
-        assert!(stall.lets_stat_pass([2, 0], false));
+        assert!(stall.hides_nothing(0) && !stall.hides_nothing(1));
         stall.foreign = 2;
         let passes = [(1, true), (2, false), (2, true)].map(|(number, is_whole)| {
             stall.note_bypass(number, is_whole);
-            stall.lets_stat_pass([2, 0], false)
+            stall.has_replaced(2) || stall.hides_nothing(0)
         });
         assert_eq!(passes, [false, false, true]);
-        assert!(!stall.lets_stat_pass([2, 0], true));
     }
 
     #[test]
