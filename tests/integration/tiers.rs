@@ -429,6 +429,9 @@ for value in range(1, 7):
 os.pwrite(other, b"more", len(pages))
 assert os.fstat(file).st_size == len(pages) + 4
 assert os.sendfile(os.memfd_create("tail"), file, len(pages), 9) == 4
+for count in range(2, 8):
+    os.pwrite(other, b"more", len(pages) + 4 * count - 4)
+    assert os.stat("file").st_size == os.lseek(file, 0, os.SEEK_END) == len(pages) + 4 * count
 assert waiting.is_alive()
 open(sys.argv[3], "w")
 waiting.join()
@@ -495,6 +498,56 @@ os.wait()"#;
     std::thread::scope(|scope| {
         let calling = scope.spawn(|| calls.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "stat works", || sign.exists() || calling.is_finished());
+        bucket.gateway.signal(libc::SIGCONT);
+    });
+}
+
+#[test]
+fn a_file_grows_behind_its_waiting_end_and_beside_the_waiting_stores_of_many() {
+    /// Its arguments are another mount, and a file that it creates when the new bytes have arrived.
+    const CALLS: &str = r#"
+import mmap, os, sys, threading, time
+names = [str(number) for number in range(40)]
+stored = [mmap.mmap(os.open(name, os.O_RDWR), 0) for name in names]
+if not os.fork():
+    for pages in stored:
+        for at in range(0, len(pages), 2 * mmap.PAGESIZE):
+            pages[at] ^= 1
+    [pages.flush() for pages in stored]
+    os._exit(0)
+time.sleep(2)
+for name in names:
+    os.utime(f"{sys.argv[1]}/{name}")
+file, other = os.open("file", os.O_RDONLY), os.open(f"{sys.argv[1]}/file", os.O_WRONLY | os.O_SYNC)
+size, copy = os.fstat(file).st_size, os.memfd_create("copy")
+waiting = threading.Thread(target=os.sendfile, args=(copy, file, 0, size))
+waiting.start()
+time.sleep(6)
+os.pwrite(other, b"x" * (1 << 20), size)
+assert os.fstat(file).st_size == size + (1 << 20)
+assert os.sendfile(os.memfd_create("tail"), file, size + (1 << 20) - 4, 9) == 4
+assert waiting.is_alive()
+os.mkdir(sys.argv[2])
+waiting.join()
+assert mmap.mmap(file, 0, prot=mmap.PROT_READ)[size - 1:size + 1] == b"tx"
+os.wait()"#;
+    let (mut bucket, mut cluster) = start();
+    let (other, top) = (cluster.mount(0).to_owned(), hard(&mut cluster));
+    let names = Vec::from_iter((0..40).map(|number| number.to_string()));
+    names.iter().for_each(|name| fs::write(other.join(name), tree::bytes(1, SEGMENT)).unwrap());
+    fs::write(other.join("file"), tree::bytes(2, SEGMENT / 4)).unwrap();
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    let file = File::options().write(true).open(other.join("file")).unwrap();
+    file.write_all_at(b"hot", SEGMENT as u64).and_then(|()| file.sync_all()).unwrap();
+    drop(file);
+    names.iter().for_each(|name| drop(fs::read(top.join(name)).unwrap()));
+    bucket.gateway.signal(libc::SIGSTOP);
+    let sign = cluster.scratch().join("sign");
+    let calls = Program::new("python3").args(["-c", CALLS]).args([&other, &sign]).dir(&top);
+    std::thread::scope(|scope| {
+        let calling = scope.spawn(|| calls.within(PATIENCE).ok());
+        wait::until_true(PATIENCE, "it has grown", || sign.exists() || calling.is_finished());
         bucket.gateway.signal(libc::SIGCONT);
     });
 }

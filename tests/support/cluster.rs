@@ -51,7 +51,7 @@ pub struct Plan {
     pub threads: Option<usize>,
     /// Names and values for the settings file of each node.
     pub settings: &'static [(&'static str, &'static str)],
-    /// A further flag with which each of the first nodes is created.
+    /// A further flag with which each of the first nodes is created. An empty one is left out.
     pub flags: &'static [&'static str],
 }
 
@@ -284,7 +284,7 @@ impl Cluster {
         .map(str::to_owned)
         .into_iter()
         .chain(self.host_names.then_some(name))
-        .chain(self.flags.get(node).map(|flag| (*flag).to_owned()))
+        .chain(self.flags.get(node).filter(|flag| !flag.is_empty()).map(|flag| (*flag).to_owned()))
         .collect()
     }
 

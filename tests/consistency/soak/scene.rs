@@ -17,8 +17,7 @@ use super::{operator, services, snapshots};
 /// A code needs four.
 pub const NODES: usize = 4;
 /// Each of the first three is in each ministry, so its footprint does not depend on placement.
-const NODE_FLAGS: [&str; NODES] =
-    ["--metadata=true", "--metadata=true", "--metadata=true", "--metadata=false"];
+const NODE_FLAGS: [&str; NODES] = ["", "", "", "--metadata=false"];
 pub const MOUNTS: usize = 3;
 /// The node that is never restarted, so that its leaks add up.
 pub const SURVIVOR: usize = 2;

@@ -190,16 +190,19 @@ impl KernelFile {
     /// Records the attributes of a reply that has yet to be sent.
     pub fn told(self: &Arc<Self>, now: &Attributes) {
         self.appends.lower(now.size);
+        let newest = self.context.client.known(self.inode).map_or(now.size, |of| of.size);
         let (has_pages, mut state) = (self.has_pages(), self.state.lock());
-        let sizes = [state.least_size, state.told_size];
-        (state.least_size, state.told_size) = (state.least_size.min(now.size), now.size);
+        let sizes = [state.least_size, state.told_size, newest];
         let is_busy = !state.transfers.is_empty() || state.ended < state.requested;
         let withheld = state.replies.judge(now, sizes, is_busy);
+        let voids = has_pages && withheld != Withheld::Nothing;
+        state.least_size = state.least_size.min(now.size);
+        state.told_size = if voids { state.told_size.max(now.size) } else { now.size };
         drop(state);
-        if has_pages && withheld != Withheld::Nothing {
+        if voids {
             self.context.kernel.get().inspect(|kernel| kernel.void_replies(self.inode));
         }
-        if withheld == Withheld::NewTime {
+        if withheld == Withheld::Change {
             self.drop_pages();
         }
     }

@@ -1,6 +1,6 @@
 //! Finds the replies whose attributes the kernel should pass on to a program without keeping them.
 //!
-//! When the kernel keeps a new mtime, it drops the file's pages itself, and waits for their reads and write-backs. For
+//! When the kernel keeps a new mtime or size, it drops the file's pages itself, and waits for their reads and write-backs. For
 //! cold bytes, `ls -l` would so wait for a tier. The mount drops them instead.
 //!
 //! # Invariants
@@ -19,8 +19,8 @@ pub(super) struct ReplyFilter(Option<Attributes>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Withheld {
     Nothing,
-    /// A new mtime. The mount must drop the pages.
-    NewTime,
+    /// A new mtime or size. The mount must drop the pages, and raise the size.
+    Change,
     /// Any mtime, because it may lack an earlier one, and requests for pages are open.
     AnyTime,
 }
@@ -30,18 +30,20 @@ impl ReplyFilter {
         ReplyFilter(at_open)
     }
 
-    /// Records a reply. `sizes`: the least and the largest size that the kernel may have. `is_busy`: requests for pages are open.
+    /// Records a reply. `sizes`: the least and the largest size that the kernel may have, and the newest known one.
+    /// `is_busy`: requests for pages are open.
     pub fn judge(
         &mut self,
         now: &Attributes,
-        [least, largest]: [u64; 2],
+        [least, largest, newest]: [u64; 3],
         is_busy: bool,
     ) -> Withheld {
         let used = |of: &Attributes| (of.permissions, of.uid, of.gid, of.links);
-        self.0.take_if(|last| used(last) != used(now) || now.size < largest);
+        // A reply that an append has overtaken is no cut.
+        self.0.take_if(|last| used(last) != used(now) || now.size.max(newest) < largest);
         let last = self.0.as_mut().map(|last| std::mem::replace(&mut last.mtime, now.mtime));
-        match last.filter(|_| is_marked(now.layout.truncate_sequence()) && now.size == least) {
-            Some(mtime) if mtime != now.mtime => Withheld::NewTime,
+        match last.filter(|_| is_marked(now.layout.truncate_sequence())) {
+            Some(mtime) if mtime != now.mtime || now.size != least => Withheld::Change,
             Some(_) if is_busy => Withheld::AnyTime,
             _ => Withheld::Nothing,
         }
@@ -55,10 +57,9 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn nothing_is_withheld_after_the_kernel_has_needed_a_reply() {
+    fn cold() -> Attributes {
         let (time, truncates) = (Timestamp(1), vec![TruncateMark { sequence: MARKED, size: 0 }]);
-        let cold = Attributes {
+        Attributes {
             inode: InodeId(2),
             kind: FileKind::Regular,
             permissions: 0o644,
@@ -73,7 +74,23 @@ mod tests {
             btime: time,
             device: 0,
             layout: Layout::Chunked { chunk_bytes: 1 << 26, truncates },
-        };
+        }
+    }
+
+    #[test]
+    fn a_size_is_withheld_if_the_file_has_only_grown() {
+        let mut filter = ReplyFilter::new(Some(cold()));
+        let found = [(12, [9, 9, 12]), (12, [15, 15, 15]), (15, [15, 15, 15]), (12, [15, 15, 12])]
+            .map(|(size, sizes)| filter.judge(&Attributes { size, ..cold() }, sizes, true));
+        assert_eq!(
+            found,
+            [Withheld::Change, Withheld::Change, Withheld::AnyTime, Withheld::Nothing]
+        );
+    }
+
+    #[test]
+    fn nothing_is_withheld_after_the_kernel_has_needed_a_reply() {
+        let cold = cold();
         let changes: [fn(&mut Attributes); 5] = [
             |_| {},
             |of| of.size -= 1,
@@ -87,9 +104,10 @@ mod tests {
                 Attributes { mtime: Timestamp(2), ..cold.clone() },
             );
             change(&mut now);
-            let found = [cold.size, now.size].map(|size| filter.judge(&now, [size; 2], true));
+            let found =
+                [cold.size, now.size].map(|size| filter.judge(&now, [size, size, now.size], true));
             let expected = if number == 0 {
-                [Withheld::NewTime, Withheld::AnyTime]
+                [Withheld::Change, Withheld::AnyTime]
             } else {
                 [Withheld::Nothing; 2]
             };
