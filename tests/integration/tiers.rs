@@ -553,6 +553,39 @@ os.wait()"#;
 }
 
 #[test]
+fn a_sendfile_that_waits_for_the_bucket_ends_at_a_cut_of_another_mount() {
+    /// Its arguments are another mount, and a file that it creates after the cuts.
+    const SENDS: &str = r#"
+import os, sys, time
+from concurrent.futures import ThreadPoolExecutor
+names = os.listdir()
+def send(name):
+    return os.sendfile(os.memfd_create("copy"), os.open(name, os.O_RDONLY), 0, 1 << 20)
+sent = ThreadPoolExecutor(len(names)).map(send, names)
+time.sleep(2)
+for name in names:
+    os.truncate(f"{sys.argv[1]}/{name}", 5000)
+time.sleep(3)
+os.mkdir(sys.argv[2])
+print(set(sent))"#;
+    let (mut bucket, mut cluster) = start();
+    let (other, top) = (cluster.mount(0).to_owned(), hard(&mut cluster));
+    (0..16).for_each(|name| {
+        fs::write(other.join(name.to_string()), tree::bytes(name, SEGMENT)).unwrap()
+    });
+    cool_all(&cluster, "cloud");
+    bucket.gateway.signal(libc::SIGSTOP);
+    let sign = cluster.scratch().join("sign");
+    let sends = Program::new("python3").args(["-c", SENDS]).args([&other, &sign]).dir(&top);
+    std::thread::scope(|scope| {
+        let sending = scope.spawn(|| sends.within(PATIENCE).ok());
+        wait::until_true(PATIENCE, "they are cut", || sign.exists() || sending.is_finished());
+        bucket.gateway.signal(libc::SIGCONT);
+        assert_eq!(sending.join().unwrap().trim(), "{5000}");
+    });
+}
+
+#[test]
 fn the_kernel_learns_each_cut_of_a_mapped_cold_file() {
     const ROUNDS: &str = r#"
 import mmap, os, sys, threading

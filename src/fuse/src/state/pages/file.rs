@@ -207,11 +207,12 @@ impl KernelFile {
         }
     }
 
-    /// Records a short read of pages, which can lower the kernel's size.
-    pub fn ends_by(&self, end: u64) {
+    /// Records a short read of pages, which can lower the kernel's size. Returns whether that may be larger.
+    pub fn ends_by(&self, end: u64) -> bool {
         self.appends.lower(end);
         let mut state = self.state.lock();
         state.least_size = state.least_size.min(end);
+        state.told_size > end
     }
 
     /// Records a change of this machine, after which the kernel's size is at least `end`.

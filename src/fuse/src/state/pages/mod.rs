@@ -43,6 +43,7 @@ use self::file::{
     POLL_SOON,
 };
 pub(crate) use self::kernel::Kernel;
+use self::kernel::page_bytes;
 use self::transfers::Stage;
 pub(crate) use self::twins::CarriedTwins;
 use self::twins::Twins;
@@ -275,14 +276,15 @@ impl Pages {
         let inode = handle.inode();
         let file = self.find(inode).ok_or(FsError::Stale)?;
         let transfer = file.begin_transfer(offset, length, Stage::Repeatable);
-        let data = loop {
-            let data = self.read_for_pages(&file, handle, offset, length).await?;
-            if !transfer.finalize() {
-                break data;
-            }
-        };
-        if data.len() < length {
-            file.ends_by(offset + data.len() as u64);
+        let mut data = self.read_for_pages(&file, handle, offset, length).await?;
+        let was_bypassed = transfer.finalize();
+        if was_bypassed {
+            data = self.read_for_pages(&file, handle, offset, length).await?;
+        }
+        let meets_cut = data.len() < length && file.ends_by(offset + data.len() as u64);
+        // After a notification, the kernel ignores the new end, and takes the rest for zeros. If reading ahead fails, it asks anew.
+        if meets_cut && was_bypassed && length as u64 > page_bytes() {
+            return Err(FsError::Busy);
         }
         if self.wants_twins(inode) {
             let data = data.clone();
