@@ -586,6 +586,72 @@ print(set(sent))"#;
 }
 
 #[test]
+fn a_store_into_appended_bytes_stays_although_a_cold_page_was_waiting_at_the_open() {
+    /// Its arguments are another mount, and the process of the gateway.
+    const STORES: &str = r#"
+import ctypes, mmap, os, signal, sys, threading, time
+libc, null = ctypes.CDLL(None), os.open("/dev/null", os.O_WRONLY)
+libc.mmap.restype, libc.mmap.argtypes = ctypes.c_void_p, [ctypes.c_long] * 6
+def read_slowly(file, size):
+    for at in range(0, size, 2 << 20):
+        os.kill(int(sys.argv[2]), signal.SIGSTOP)
+        threading.Timer(0.08, os.kill, (int(sys.argv[2]), signal.SIGCONT)).start()
+        os.sendfile(null, file, at, 1)
+for name in os.listdir():
+    first, other = os.open(name, os.O_RDONLY), os.open(f"{sys.argv[1]}/{name}", os.O_RDWR | os.O_SYNC)
+    size = os.fstat(first).st_size
+    reading = threading.Thread(target=read_slowly, args=(first, size))
+    reading.start()
+    while reading.is_alive():
+        os.pwrite(other, b"more", size)
+        # The module mmap would call fstat.
+        file = os.open(name, os.O_RDWR)
+        pages = libc.mmap(0, size + 4, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, 0)
+        ctypes.memmove(pages + size, b"mine", 4)
+        os.fsync(file)
+        assert os.pread(other, 9, size) == b"mine"
+        size += 4"#;
+    let (mut bucket, mut cluster) = start();
+    let (other, top) = (cluster.mount(0).to_owned(), hard(&mut cluster));
+    let write = |places: std::ops::Range<u64>, size: usize| {
+        for name in 0..12 {
+            let mut options = File::options();
+            let file = options.write(true).create(true).open(other.join(name.to_string())).unwrap();
+            places
+                .clone()
+                .for_each(|at| file.write_all_at(&tree::bytes(at, size), at << 21).unwrap());
+            file.sync_all().unwrap();
+        }
+    };
+    write(0..10, SEGMENT / 4);
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    write(10..11, 100);
+    let stores = Program::new("python3").args(["-c", STORES]).arg(&other);
+    let ended = stores.arg(bucket.gateway.id().to_string()).dir(&top).within(PATIENCE).run();
+    bucket.gateway.signal(libc::SIGCONT);
+    assert!(ended.status.success(), "{ended:?}");
+}
+
+#[test]
+fn a_write_to_cold_bytes_works_although_the_master_has_lost_its_object() {
+    let (_bucket, mut cluster) = start();
+    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
+    let (names, mut bytes) = ((0..24).map(|name| name.to_string()), tree::bytes(1, SEGMENT));
+    names.clone().for_each(|name| fs::write(top.join(name), &bytes).unwrap());
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    let lost = cluster.objects().into_iter().filter(|of| of.starts_with(cluster.data(1)));
+    assert!(lost.map(|of| fs::remove_file(of).unwrap()).count() > 0);
+    bytes[..3].copy_from_slice(b"new");
+    for name in names {
+        let file = File::options().write(true).open(top.join(&name)).unwrap();
+        file.write_all_at(b"new", 0).and_then(|()| file.sync_all()).unwrap();
+        assert!(fs::read(reader.join(name)).unwrap() == bytes);
+    }
+}
+
+#[test]
 fn the_kernel_learns_each_cut_of_a_mapped_cold_file() {
     const ROUNDS: &str = r#"
 import mmap, os, sys, threading

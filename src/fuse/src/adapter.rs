@@ -303,6 +303,7 @@ impl Adapter {
         };
         // The file may have existed.
         let _opening = self.timeouts.opening(attributes.inode);
+        self.pages.forces_attributes(attributes.inode);
         let shown = self.show(who.uid(), &attributes);
         // It only shares an entry with those that have lost changes.
         if attributes.btime == attributes.ctime {

@@ -103,6 +103,7 @@ impl MinistryFilesystem {
                 return Ok(Looked::Absent(timeout));
             }
             let found = adapter.noting_stale(thread, found).await?;
+            adapter.pages.before_entry(&found).await;
             let is_new = adapter.is_new(&found);
             let (is_repeated, shown) =
                 (adapter.is_repeated(&found), adapter.show_entry(call.user, &found)?);

@@ -133,6 +133,7 @@ impl Filesystem for MinistryFilesystem {
         let fields = SetFields { mode, uid, gid, size, atime, mtime, clears_set_ids };
         let work = move |adapter: Arc<Adapter>| async move {
             let attributes = adapter.set_attributes(who, inode, fields, fh).await?;
+            adapter.pages.forces_attributes(inode);
             Ok(adapter.show(call.user, &attributes))
         };
         self.serve(call, reply, work, |reply, shown| {

@@ -158,7 +158,9 @@ fn verify(stage: &mut Stage<'_>, inode: InodeId) -> Option<()> {
     stage.same("a hole with data", holes.iter().find(is_wrong), None)?;
     let blocks = content.chunks(BLOCK_BYTES).filter(|block| block.iter().any(|byte| *byte != 0));
     let (least, found) = ((blocks.count() * BLOCK_BYTES) as u64, attributes(stage, inode)?);
-    let is_counted = content.len() <= INLINE_BYTES_MAX
+    // A master counts by its checksums, also where its disk has turned them into holes.
+    let is_counted = stage.is_harmed
+        || content.len() <= INLINE_BYTES_MAX
         || !found.layout.is_chunked()
         || found.allocated_bytes >= least;
     stage.require(is_counted, format_args!("{least} bytes of data do not count in {found:?}"))?;

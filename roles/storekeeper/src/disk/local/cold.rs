@@ -38,7 +38,7 @@ impl Local {
         self.run(&self.work, None, ChunkStore::usage).await
     }
 
-    /// Returns the bytes of the blocks with data in these segments.
+    /// Returns the bytes of the blocks with data in these segments. A damaged object has none: the change that follows has it refilled.
     pub async fn allocated_in(
         &self,
         object: ObjectId,
@@ -49,6 +49,9 @@ impl Local {
                 |Range { start, end }| store.allocated(object, start / (end - start), end - start);
             segments.into_iter().map(of).sum()
         };
-        self.run(&self.work, Some(object.inode), count).await
+        match self.run(&self.work, Some(object.inode), count).await {
+            Err(DataError::Damaged { .. }) => Ok(0),
+            counted => counted,
+        }
     }
 }

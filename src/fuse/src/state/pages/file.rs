@@ -18,7 +18,7 @@ use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::appends::Appends;
 use super::kernel::{Kernel, page_bytes};
@@ -97,6 +97,8 @@ struct State {
     thread: i32,
     /// The next correction drops the pages, whatever their age.
     must_drop: bool,
+    /// The kernel is about to repeat a read that has met a cut. It heeds that only if no notification comes meanwhile.
+    expects_retry: bool,
     /// Set while a change may have gone unnoticed: the pause before the next poll.
     poll: Option<Duration>,
     /// A lease has ended since the last poll began.
@@ -196,8 +198,8 @@ impl KernelFile {
         let is_busy = !state.transfers.is_empty() || state.ended < state.requested;
         let withheld = state.replies.judge(now, sizes, is_busy);
         let voids = has_pages && withheld != Withheld::Nothing;
-        state.least_size = state.least_size.min(now.size);
-        state.told_size = if voids { state.told_size.max(now.size) } else { now.size };
+        state.least_size = if voids { state.least_size } else { state.least_size.min(now.size) };
+        state.told_size = if voids { state.told_size } else { now.size };
         drop(state);
         if voids {
             self.context.kernel.get().inspect(|kernel| kernel.void_replies(self.inode));
@@ -205,6 +207,11 @@ impl KernelFile {
         if withheld == Withheld::Change {
             self.drop_pages();
         }
+    }
+
+    /// Records a reply that the kernel keeps in any case. It can undo a correction, and then only the next replies mend that.
+    pub fn end_filter(&self) {
+        self.state.lock().replies = ReplyFilter::new(None);
     }
 
     /// Records a short read of pages, which can lower the kernel's size. Returns whether that may be larger.
@@ -227,6 +234,11 @@ impl KernelFile {
         let mut state = self.state.lock();
         state.was_used = true;
         end >= state.least_size
+    }
+
+    /// Records that reading ahead fails, so that the kernel asks again.
+    pub fn expect_retry(&self) {
+        self.state.lock().expects_retry = true;
     }
 
     pub fn begin_transfer(&self, offset: u64, length: usize, stage: Stage) -> Transfer<'_> {
@@ -284,6 +296,17 @@ impl KernelFile {
             }
         }
         self.settle_unless_blocked(Instant::now() + PATIENCE).await;
+    }
+
+    /// As [`KernelFile::grow`], for a caller that holds no pages, and so can wait in any case.
+    pub async fn await_size(self: &Arc<Self>) {
+        let newest = self.context.client.known(self.inode).map_or(0, |of| of.size);
+        if newest > self.state.lock().least_size {
+            self.request(&mut self.state.lock());
+            self.revalidate(Occasion::Unasked).await;
+        } else {
+            self.grow().await;
+        }
     }
 
     /// Makes pages and size match the newest known attributes.
@@ -396,6 +419,9 @@ impl KernelFile {
 
     async fn run_corrections(self: Arc<Self>) {
         loop {
+            if std::mem::take(&mut self.state.lock().expects_retry) {
+                sleep(PATIENCE).await;
+            }
             let number = self.state.lock().requested;
             tokio::select! {
                 biased;

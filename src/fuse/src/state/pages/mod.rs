@@ -30,6 +30,7 @@ use std::sync::{Arc, Once, OnceLock};
 use bytes::Bytes;
 use fuser::FopenFlags;
 use ministry_client::{Client, Coverage, FileHandle, OpenFlags, OuterCache};
+use ministry_types::cold::is_marked;
 use ministry_types::{Attributes, Caller, FsError, InodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -210,6 +211,19 @@ impl Pages {
         }
     }
 
+    /// Announces a reply whose attributes cannot be voided.
+    pub(crate) fn forces_attributes(&self, inode: InodeId) {
+        self.find(inode).inspect(|file| file.end_filter());
+    }
+
+    /// Raises the kernel's size of a cold file before a lookup shows it. The kernel would itself wait for all pages.
+    pub(crate) async fn before_entry(&self, found: &Attributes) {
+        let is_cold = is_marked(found.layout.truncate_sequence());
+        if let Some(file) = is_cold.then(|| self.find(found.inode)).flatten() {
+            Box::pin(file.await_size()).await;
+        }
+    }
+
     /// Corrects the kernel before it gets new attributes. It would compare only size and mtime.
     pub(crate) async fn revalidate(&self, inode: InodeId, occasion: Occasion) {
         if let Some(file) = self.find(inode) {
@@ -231,7 +245,7 @@ impl Pages {
     /// Raises the kernel's size to the newest known one.
     pub(crate) async fn grow(&self, inode: InodeId) {
         if let Some(file) = self.find(inode) {
-            file.grow().await;
+            file.await_size().await;
         }
     }
 
@@ -284,6 +298,7 @@ impl Pages {
         let meets_cut = data.len() < length && file.ends_by(offset + data.len() as u64);
         // After a notification, the kernel ignores the new end, and takes the rest for zeros. If reading ahead fails, it asks anew.
         if meets_cut && was_bypassed && length as u64 > page_bytes() {
+            file.expect_retry();
             return Err(FsError::Busy);
         }
         if self.wants_twins(inode) {

@@ -1,12 +1,13 @@
 //! Finds the replies whose attributes the kernel should pass on to a program without keeping them.
 //!
-//! When the kernel keeps a new mtime or size, it drops the file's pages itself, and waits for their reads and write-backs. For
+//! When the kernel keeps a new mtime or an old size, it drops the file's pages itself, and waits for their reads and write-backs. For
 //! cold bytes, `ls -l` would so wait for a tier. The mount drops them instead.
 //!
 //! # Invariants
 //!
-//! To void one reply is to void all that are under way. So none is voided after a cut or a change of the permissions, which
-//! only a reply tells the kernel.
+//! * To void one reply is to void all that are under way. So none is voided after a cut or a change of the permissions, which
+//!   only a reply tells the kernel.
+//! * No reply is voided whose size the kernel may lack, because it would drop the stores behind its own.
 
 use ministry_types::Attributes;
 use ministry_types::cold::is_marked;
@@ -19,7 +20,7 @@ pub(super) struct ReplyFilter(Option<Attributes>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Withheld {
     Nothing,
-    /// A new mtime or size. The mount must drop the pages, and raise the size.
+    /// A new mtime or an old size. The mount must drop the pages.
     Change,
     /// Any mtime, because it may lack an earlier one, and requests for pages are open.
     AnyTime,
@@ -42,8 +43,8 @@ impl ReplyFilter {
         // A reply that an append has overtaken is no cut.
         self.0.take_if(|last| used(last) != used(now) || now.size.max(newest) < largest);
         let last = self.0.as_mut().map(|last| std::mem::replace(&mut last.mtime, now.mtime));
-        match last.filter(|_| is_marked(now.layout.truncate_sequence())) {
-            Some(mtime) if mtime != now.mtime || now.size != least => Withheld::Change,
+        match last.filter(|_| is_marked(now.layout.truncate_sequence()) && now.size <= least) {
+            Some(mtime) if mtime != now.mtime || now.size < least => Withheld::Change,
             Some(_) if is_busy => Withheld::AnyTime,
             _ => Withheld::Nothing,
         }
@@ -78,13 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn a_size_is_withheld_if_the_file_has_only_grown() {
+    fn a_size_is_withheld_only_if_the_kernel_has_reached_it() {
         let mut filter = ReplyFilter::new(Some(cold()));
         let found = [(12, [9, 9, 12]), (12, [15, 15, 15]), (15, [15, 15, 15]), (12, [15, 15, 12])]
             .map(|(size, sizes)| filter.judge(&Attributes { size, ..cold() }, sizes, true));
         assert_eq!(
             found,
-            [Withheld::Change, Withheld::Change, Withheld::AnyTime, Withheld::Nothing]
+            [Withheld::Nothing, Withheld::Change, Withheld::AnyTime, Withheld::Nothing]
         );
     }
 
