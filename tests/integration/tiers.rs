@@ -634,24 +634,6 @@ for name in os.listdir():
 }
 
 #[test]
-fn a_write_to_cold_bytes_works_although_the_master_has_lost_its_object() {
-    let (_bucket, mut cluster) = start();
-    let (top, reader) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
-    let (names, mut bytes) = ((0..24).map(|name| name.to_string()), tree::bytes(1, SEGMENT));
-    names.clone().for_each(|name| fs::write(top.join(name), &bytes).unwrap());
-    cool_all(&cluster, "cloud");
-    tier(&cluster, "set :/ inherit").ok();
-    let lost = cluster.objects().into_iter().filter(|of| of.starts_with(cluster.data(1)));
-    assert!(lost.map(|of| fs::remove_file(of).unwrap()).count() > 0);
-    bytes[..3].copy_from_slice(b"new");
-    for name in names {
-        let file = File::options().write(true).open(top.join(&name)).unwrap();
-        file.write_all_at(b"new", 0).and_then(|()| file.sync_all()).unwrap();
-        assert!(fs::read(reader.join(name)).unwrap() == bytes);
-    }
-}
-
-#[test]
 fn the_kernel_learns_each_cut_of_a_mapped_cold_file() {
     const ROUNDS: &str = r#"
 import mmap, os, sys, threading

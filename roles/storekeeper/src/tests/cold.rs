@@ -2,6 +2,8 @@
 
 use futures::FutureExt;
 use ministry_cold::{MemoryShelf, Shelf};
+use ministry_storage::Disk;
+use ministry_storage::chunk_store::data_path;
 use ministry_types::cold::{
     ColdChunk, Content, LedgerReply, LedgerRequest, MARKED, Segment, SegmentChange, SegmentStep,
     Stage,
@@ -196,4 +198,21 @@ async fn the_piece_of_a_thaw_that_a_member_has_missed_is_held() {
     file.cluster.order(0, master, &[master, slave]);
     file.order(ColdOrder::Thaw(file.record().id)).await;
     assert_eq!(file.record().stage, Stage::Retired { is_held: true });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_thaws_although_the_master_has_lost_its_object() {
+    let file = ColdFile::new().await;
+    let (master, shard) = (file.cluster.members(0)[0], ShardId(0));
+    // So that it closes the files of the object.
+    for inode in (1..200).map(|number| InodeId(file.inode.0 + (number << 20))) {
+        file.cluster.stores[&master].write(ObjectId { inode, shard }, 0, b"a", None, &[]).unwrap();
+    }
+    let data = data_path(ObjectId { inode: file.inode, shard });
+    for path in [data.replace(".data", ".sums"), data] {
+        file.cluster.disks[&master].remove(&path).unwrap();
+    }
+    let (client, new) = (file.cluster.client(1), bytes(2, 10));
+    client.write(file.inode, 0, new.clone(), CHUNK_BYTES, &[MARK], soon()).await.unwrap();
+    assert!(file.replicas().iter().all(|of| of[..10] == new && of[10..] == bytes(1, SIZE)[10..]));
 }
