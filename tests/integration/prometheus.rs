@@ -289,7 +289,9 @@ fn stop_a_mount(cluster: &mut Cluster, prometheus: &mut Prometheus) {
         File::create(here.join("synced")).unwrap().sync_all().unwrap();
         (0..50).for_each(|name| drop(File::create(here.join(name.to_string())).unwrap()));
         cluster.mount_process(1).process().signal(libc::SIGSTOP);
-        let arrived = fs::read_dir(there).unwrap().count();
+        let arrived = fs::read_dir(&there).unwrap().count();
+        // Otherwise the mount would apply its changes when it returns.
+        fs::remove_dir_all(there).unwrap();
         cluster.mount_process(1).process().signal(libc::SIGCONT);
         let _lost = File::open(here).and_then(|directory| directory.sync_all());
         arrived <= 50

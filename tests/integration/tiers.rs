@@ -634,6 +634,46 @@ for name in os.listdir():
 }
 
 #[test]
+fn a_store_into_appended_bytes_stays_while_a_cold_page_waits() {
+    /// Its arguments are another mount, and a file that it creates after the stores.
+    const STORES: &str = r#"
+import ctypes, mmap, os, sys, threading, time
+libc, null = ctypes.CDLL(None), os.open("/dev/null", os.O_WRONLY)
+libc.mmap.restype, libc.mmap.argtypes = ctypes.c_void_p, [ctypes.c_long] * 6
+file, other = os.open("file", os.O_RDWR), os.open(f"{sys.argv[1]}/file", os.O_RDWR | os.O_SYNC)
+size, found = os.fstat(file).st_size, []
+pages = libc.mmap(0, size + 99, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, 0)
+threading.Thread(target=os.sendfile, args=(null, file, 0, 1)).start()
+time.sleep(1)
+for at in range(size, size + 32, 4):
+    os.pwrite(other, b"more", at)
+    if at % 8:
+        assert os.pread(file, 9, at) == b"more"
+    while at % 8 == 0 and ctypes.string_at(pages + at, 4) != b"more":
+        time.sleep(0.001)
+    ctypes.memmove(pages + at, b"mine", 4)
+    assert libc.msync(ctypes.c_long(pages + at - at % mmap.PAGESIZE), 1, 4) == 0
+    found.append(os.pread(other, 9, at))
+os.mkdir(sys.argv[2])
+assert found == [b"mine"] * 8, found"#;
+    let (mut bucket, mut cluster) = start();
+    let (other, top) = (cluster.mount(0).to_owned(), hard(&mut cluster));
+    fs::write(other.join("file"), tree::bytes(1, SEGMENT)).unwrap();
+    cool_all(&cluster, "cloud");
+    tier(&cluster, "set :/ inherit").ok();
+    let file = File::options().write(true).open(other.join("file")).unwrap();
+    file.write_all_at(b"tail", 64 * SEGMENT as u64).and_then(|()| file.sync_all()).unwrap();
+    bucket.gateway.signal(libc::SIGSTOP);
+    let sign = cluster.scratch().join("sign");
+    let stores = Program::new("python3").args(["-c", STORES]).args([&other, &sign]).dir(&top);
+    std::thread::scope(|scope| {
+        let storing = scope.spawn(|| stores.within(PATIENCE).ok());
+        wait::until_true(PATIENCE, "all is stored", || sign.exists() || storing.is_finished());
+        bucket.gateway.signal(libc::SIGCONT);
+    });
+}
+
+#[test]
 fn the_kernel_learns_each_cut_of_a_mapped_cold_file() {
     const ROUNDS: &str = r#"
 import mmap, os, sys, threading

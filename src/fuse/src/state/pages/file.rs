@@ -3,10 +3,12 @@
 //! # Invariants
 //!
 //! * Stale pages are dropped before the size grows. Else the zeros behind the old end would become data.
+//! * The size grows before a program sees the new bytes. See [`growth`].
 //! * A file has at most one task that corrects, and one that polls.
 //! * The client is never called under the lock of the state, because it takes that lock under its own.
 
 mod bypass;
+mod growth;
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -18,7 +20,7 @@ use ministry_types::{Attributes, Caller, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::appends::Appends;
 use super::kernel::{Kernel, page_bytes};
@@ -97,8 +99,6 @@ struct State {
     thread: i32,
     /// The next correction drops the pages, whatever their age.
     must_drop: bool,
-    /// The kernel is about to repeat a read that has met a cut. It heeds that only if no notification comes meanwhile.
-    expects_retry: bool,
     /// Set while a change may have gone unnoticed: the pause before the next poll.
     poll: Option<Duration>,
     /// A lease has ended since the last poll began.
@@ -236,11 +236,6 @@ impl KernelFile {
         end >= state.least_size
     }
 
-    /// Records that reading ahead fails, so that the kernel asks again.
-    pub fn expect_retry(&self) {
-        self.state.lock().expects_retry = true;
-    }
-
     pub fn begin_transfer(&self, offset: u64, length: usize, stage: Stage) -> Transfer<'_> {
         let bytes = offset..offset.saturating_add(length as u64);
         Transfer(self, self.state.lock().transfers.begin(bytes, page_bytes(), stage))
@@ -283,29 +278,6 @@ impl KernelFile {
         let dropped = self.notify(move |file, kernel| kernel.invalidate(file.inode, bytes));
         if self.has_pages() && timeout(4 * PATIENCE, dropped).await.is_err() {
             self.drop_pages();
-        }
-    }
-
-    /// Raises the kernel's size to the newest known one.
-    pub async fn grow(self: &Arc<Self>) {
-        let Some(now) = self.context.client.known(self.inode) else { return };
-        {
-            let mut state = self.state.lock();
-            if now.size > state.least_size {
-                self.request(&mut state);
-            }
-        }
-        self.settle_unless_blocked(Instant::now() + PATIENCE).await;
-    }
-
-    /// As [`KernelFile::grow`], for a caller that holds no pages, and so can wait in any case.
-    pub async fn await_size(self: &Arc<Self>) {
-        let newest = self.context.client.known(self.inode).map_or(0, |of| of.size);
-        if newest > self.state.lock().least_size {
-            self.request(&mut self.state.lock());
-            self.revalidate(Occasion::Unasked).await;
-        } else {
-            self.grow().await;
         }
     }
 
@@ -419,9 +391,6 @@ impl KernelFile {
 
     async fn run_corrections(self: Arc<Self>) {
         loop {
-            if std::mem::take(&mut self.state.lock().expects_retry) {
-                sleep(PATIENCE).await;
-            }
             let number = self.state.lock().requested;
             tokio::select! {
                 biased;

@@ -275,7 +275,7 @@ impl Pages {
         let data = self.context.client.read_vectored(handle, offset, length).await?;
         let end = offset + data.iter().map(|part| part.len() as u64).sum::<u64>();
         if let Some(file) = self.find(handle.inode()).filter(|file| file.reads_to(end)) {
-            file.grow().await;
+            file.grow_for_read().await;
         }
         Ok(data)
     }
@@ -298,8 +298,10 @@ impl Pages {
         let meets_cut = data.len() < length && file.ends_by(offset + data.len() as u64);
         // After a notification, the kernel ignores the new end, and takes the rest for zeros. If reading ahead fails, it asks anew.
         if meets_cut && was_bypassed && length as u64 > page_bytes() {
-            file.expect_retry();
             return Err(FsError::Busy);
+        }
+        if !data.is_empty() {
+            file.cover(offset + data.len() as u64).await;
         }
         if self.wants_twins(inode) {
             let data = data.clone();
