@@ -205,12 +205,12 @@ async fn a_write_thaws_although_the_master_has_lost_its_object() {
     let file = ColdFile::new().await;
     let (master, shard) = (file.cluster.members(0)[0], ShardId(0));
     // So that it closes the files of the object.
-    for inode in (1..200).map(|number| InodeId(file.inode.0 + (number << 20))) {
+    for inode in (1..200).map(|number| InodeId(file.inode.0 + number)) {
         file.cluster.stores[&master].write(ObjectId { inode, shard }, 0, b"a", None, &[]).unwrap();
     }
     let data = data_path(ObjectId { inode: file.inode, shard });
-    for path in [data.replace(".data", ".sums"), data] {
-        file.cluster.disks[&master].remove(&path).unwrap();
+    for path in [data.replace(".data", ".sum"), data] {
+        assert!(file.cluster.disks[&master].remove(&path).unwrap());
     }
     let (client, new) = (file.cluster.client(1), bytes(2, 10));
     client.write(file.inode, 0, new.clone(), CHUNK_BYTES, &[MARK], soon()).await.unwrap();
