@@ -300,12 +300,13 @@ impl Pages {
         if meets_cut && was_bypassed && length as u64 > page_bytes() {
             return Err(FsError::Busy);
         }
-        if !data.is_empty() {
-            file.cover(offset + data.len() as u64).await;
-        }
         if self.wants_twins(inode) {
             let data = data.clone();
             self.with_twins(move |twins| twins.filled(inode, offset, length, &data)).await?;
+        }
+        // This comes last, because it keeps a thread until the reply.
+        if !data.is_empty() {
+            file.cover(offset + data.len() as u64).await;
         }
         Ok(data)
     }
