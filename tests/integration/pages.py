@@ -166,6 +166,16 @@ def tailed() -> None:
             await_rest(read, b, 5000, b"more")
 
 
+def shortened() -> None:
+    """The kernel learns of the cut from its reads ahead, which end in any order."""
+    content = noise(2 << 20)
+    for size in range(5000, 1 << 20, 17_000):
+        with shared(content) as (a, b), open(os.memfd_create("copy"), "rb") as copy:
+            os.ftruncate(a, size)
+            sent = os.sendfile(copy.fileno(), b, 0, len(content))
+            assert os.pread(copy.fileno(), sent, 0) == content[:size], (size, sent)
+
+
 def polled() -> None:
     with shared(content := noise(5000)) as (a, b):
         expect(splice, b, content)

@@ -71,6 +71,6 @@ fn pages_stay_right_under_races_and_beyond_the_memory_for_twins() {
     }
     let cached = cluster.add_mount_with("kernel_cache=data");
     check([cluster.mount(0), cluster.mount(cached)], "racing_cached_reads");
-    check([cluster.mount(0), cluster.mount(1)], "large");
+    check([cluster.mount(0), cluster.mount(1)], "large shortened");
     cluster.assert_all_run();
 }

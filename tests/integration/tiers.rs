@@ -558,20 +558,21 @@ fn a_sendfile_that_waits_for_the_bucket_ends_at_a_cut_of_another_mount() {
     const SENDS: &str = r#"
 import os, sys, time
 from concurrent.futures import ThreadPoolExecutor
-names = os.listdir()
+sizes = {name: 5000 + 3001 * int(name) ** 2 for name in os.listdir()}
 def send(name):
-    return os.sendfile(os.memfd_create("copy"), os.open(name, os.O_RDONLY), 0, 1 << 20)
-sent = ThreadPoolExecutor(len(names)).map(send, names)
-time.sleep(2)
-for name in names:
-    os.truncate(f"{sys.argv[1]}/{name}", 5000)
-time.sleep(3)
+    return name, os.sendfile(os.memfd_create("copy"), os.open(name, os.O_RDONLY), 0, 2 << 20)
+sent = ThreadPoolExecutor(len(sizes)).map(send, sizes)
+# The later cuts come just before the bucket returns.
+for half in (0, 1):
+    time.sleep(2)
+    for name in list(sizes)[half::2]:
+        os.truncate(f"{sys.argv[1]}/{name}", sizes[name])
 os.mkdir(sys.argv[2])
-print(set(sent))"#;
+print([(sizes[name], count) for name, count in sent if count != sizes[name]])"#;
     let (mut bucket, mut cluster) = start();
     let (other, top) = (cluster.mount(0).to_owned(), hard(&mut cluster));
     (0..16).for_each(|name| {
-        fs::write(other.join(name.to_string()), tree::bytes(name, SEGMENT)).unwrap()
+        fs::write(other.join(name.to_string()), tree::bytes(name, 4 * SEGMENT)).unwrap()
     });
     cool_all(&cluster, "cloud");
     bucket.gateway.signal(libc::SIGSTOP);
@@ -581,7 +582,7 @@ print(set(sent))"#;
         let sending = scope.spawn(|| sends.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "they are cut", || sign.exists() || sending.is_finished());
         bucket.gateway.signal(libc::SIGCONT);
-        assert_eq!(sending.join().unwrap().trim(), "{5000}");
+        assert_eq!(sending.join().unwrap().trim(), "[]");
     });
 }
 

@@ -291,13 +291,16 @@ impl Pages {
         let file = self.find(inode).ok_or(FsError::Stale)?;
         let transfer = file.begin_transfer(offset, length, Stage::Repeatable);
         let mut data = self.read_for_pages(&file, handle, offset, length).await?;
-        let was_bypassed = transfer.finalize();
-        if was_bypassed {
+        if transfer.finalize() {
             data = self.read_for_pages(&file, handle, offset, length).await?;
         }
-        let meets_cut = data.len() < length && file.ends_by(offset + data.len() as u64);
-        // After a notification, the kernel ignores the new end, and takes the rest for zeros. If reading ahead fails, it asks anew.
-        if meets_cut && was_bypassed && length as u64 > page_bytes() {
+        // The kernel asks for no page behind its size, so a page without data shows a cut too.
+        let meets_cut = data.len() < length
+            && (file.ends_by(offset + data.len() as u64)
+                || (length - data.len()) as u64 >= page_bytes());
+        // After a notification or another short read, the kernel ignores the new end, and takes the rest for zeros.
+        // If reading ahead fails, it asks anew for one page after the other.
+        if meets_cut && length as u64 > page_bytes() {
             return Err(FsError::Busy);
         }
         if self.wants_twins(inode) {
