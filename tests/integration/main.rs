@@ -38,6 +38,7 @@ mod full_disk;
 mod grants;
 mod kernel_cache;
 mod kernel_permissions;
+mod late_writes;
 mod listing;
 mod locks;
 mod migrations;

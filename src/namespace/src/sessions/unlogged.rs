@@ -392,15 +392,16 @@ impl Records<'_> {
 }
 
 impl Records<'_> {
-    /// Returns whether a minister after this epoch began without the reports of the session. The epoch
-    /// of the file's last change is no upper bound: a repeated write keeps its own.
+    /// Returns whether a minister after this epoch began without the reports of the session, or of an earlier one of its
+    /// client. The epoch of the file's last change is no upper bound: a repeated write keeps its own.
     fn was_late(&self, session: SessionId, after: Epoch) -> Result<bool, KvError> {
+        // The client can report in a new session before the end of the expired one is logged.
+        let (start, _) = self.keys.late_all(Namespace::predecessors(session).start);
         let (_, end) = self.keys.late_all(session);
-        let range = (self.keys.late(session, after.next()), end);
         let mut is_late = false;
-        self.each(&range, |_, _| {
-            is_late = true;
-            Ok(ControlFlow::Break(()))
+        self.each(&(start, end), |key, _| {
+            is_late |= Epoch(read_number(key)?) > after;
+            Ok(ControlFlow::Continue(()))
         })?;
         Ok(is_late || self.had_late_predecessor(session, after)?)
     }

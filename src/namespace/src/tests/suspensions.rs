@@ -4,12 +4,12 @@ use ministry_types::format::FeatureLevel;
 use ministry_types::kv::Kv;
 use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
 use ministry_types::operations::{
-    JournalStep, LockWait, Operation, Outcome, Preconditions, RenameMode,
+    JournalStep, LockWait, Operation, Outcome, Preconditions, RenameMode, SetAttributes,
 };
-use ministry_types::{Caller, FsError, InodeId, SessionId, Timestamp};
+use ministry_types::{Caller, ChangeStamp, FsError, InodeId, SessionId, Timestamp};
 
 use super::world::{ROOT, SESSION, World};
-use crate::{Command, CommandReply, Overlay, SuspensionStep};
+use crate::{Command, CommandReply, Overlay, Retold, SuspensionStep};
 
 const OTHER: SessionId = SessionId([2; 16]);
 const LEVEL: FeatureLevel = FeatureLevel::OUTAGES;
@@ -115,5 +115,27 @@ fn a_journal_ends_with_a_lock_and_pins_end_with_the_grace() {
         suspension(&mut world, SESSION, SuspensionStep::Release { locks });
         assert!(!is_fixed(&world));
         assert_eq!(send(&mut world, SESSION, step), expected);
+    }
+}
+
+#[test]
+fn a_write_of_a_late_session_counts_as_lost_before_and_after_its_suspension() {
+    for level in [FeatureLevel::SUSPENSIONS, LEVEL] {
+        let mut world = World::new();
+        world.must(&Command::SetLevel { epoch: world.epoch, level });
+        let file = world.file(ROOT, "file");
+        let stamp = ChangeStamp { time: Timestamp(world.time.0 + 1), epoch: world.epoch };
+        let (mut heir, stranger) = (OTHER, SessionId([3; 16]));
+        heir.0[15] += 1;
+        [OTHER, heir, stranger].into_iter().for_each(|session| world.open_session(session));
+        world.reign();
+        world.must(&Command::BeginWithout { epoch: world.epoch, sessions: vec![OTHER] });
+        world.set(file, SetAttributes { permissions: Some(0o600), ..Default::default() }).unwrap();
+        let verdicts = |world: &World| {
+            [heir, stranger].map(|of| world.rules.retold(&world.kv, of, file, stamp).unwrap())
+        };
+        assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered], "{level:?}");
+        suspend(&mut world, OTHER);
+        assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered], "{level:?}");
     }
 }

@@ -103,18 +103,25 @@ impl Records<'_> {
         Ok(numbers.iter().any(is_pinned))
     }
 
-    /// Returns whether a reign after this epoch began without the reports of an earlier session of the same client.
+    /// Returns whether a reign after this epoch began without the reports of a suspended session of the same client.
     pub(crate) fn had_late_predecessor(
         &self,
         heir: SessionId,
         after: Epoch,
     ) -> Result<bool, KvError> {
         let Range { start, end } = Namespace::predecessors(heir);
-        let range = (self.keys.suspension_details(start), self.keys.suspension_details(end));
-        Ok(self
-            .by_session::<SuspensionDetails>(&range)?
-            .iter()
-            .any(|(_, details)| details.late_in > Some(after)))
+        let range = (self.keys.suspended(start), self.keys.suspended(end));
+        for (session, of) in self.by_session::<Suspension>(&range)? {
+            let was_late = match self.suspension_details(session)? {
+                Some(details) => details.late_in > Some(after),
+                // Below level 4, only the rejection of its journal shows that it may have been late.
+                None => !of.accepts_journal && !of.is_inherited,
+            };
+            if was_late {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the inodes that an open session has locked, or may have changed without the log.
