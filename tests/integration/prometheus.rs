@@ -2,6 +2,9 @@
 //!
 //! Prometheus runs with the files of `deploy/prometheus`. Only their times are shorter, and some thresholds lower.
 
+mod bad_nodes;
+mod credentials;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -20,7 +23,7 @@ use ministry_tests::tiers;
 use ministry_tests::{Cluster, Plan, Program, sandbox, tree, wait};
 use serde_json::Value;
 
-use crate::{MINUTE, diverged, overload, text, tool};
+use crate::{MINUTE, diverged, late_writes, overload, text, tool};
 
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
 const RECORDS: &str = include_str!("../../deploy/prometheus/records.yml");
@@ -233,6 +236,9 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     queries(&node, true)
         .for_each(|query| prometheus.wait_for(&format!("last_over_time(({query})[15m:2s])")));
     prometheus.is_quiet();
+    bad_nodes::provoke(&mut cluster, &mut prometheus);
+    prometheus.is_quiet();
+    credentials::provoke(&mut cluster, &mut prometheus);
     let all = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ministry"));
     let others: BTreeSet<&str> = all.filter(|name| !prometheus.fired.contains(name)).collect();
     assert_eq!(others, BTreeSet::new());
@@ -459,24 +465,8 @@ fn overload_without_relief(cluster: &Cluster, prometheus: &mut Prometheus) {
     prometheus.ends("Overloaded");
 }
 
-/// The minister dies with an unlogged write. Its mount stands still until another one has changed the file.
 fn lose_a_write(cluster: &mut Cluster, prometheus: &mut Prometheus) {
-    let has_lost = (0..5).any(|round| {
-        cluster.wait_until_healthy();
-        let minister = cluster.minister(1);
-        let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("lost-{round}")));
-        let mut file = File::create(here).unwrap();
-        file.write_all(b"unlogged").unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGSTOP);
-        cluster.kill_node(minister);
-        let mut other = File::options().append(true).open(there).unwrap();
-        other.write_all(b"newer").and_then(|()| other.sync_all()).unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGCONT);
-        let is_lost = file.sync_all().is_err();
-        cluster.start_all();
-        is_lost
-    });
-    assert!(has_lost, "the write was always logged in time");
+    late_writes::lose_one(cluster);
     prometheus.fires(&["WritesLost"], || {});
     prometheus.wait_for("increase(ministry_minister_accession_seconds_count[1m]) > 0");
     prometheus.fires(&["ManyAppointments"], || {
