@@ -370,10 +370,10 @@ impl Records<'_> {
     fn retold(
         &self,
         session: SessionId,
-        inode: InodeId,
+        write: &Operation,
         stamp: ChangeStamp,
     ) -> Result<Retold, KvError> {
-        let Some(record) = self.inode_here(inode)? else { return Ok(Retold::Done) };
+        let Some(record) = self.inode_here(write.routing_inode())? else { return Ok(Retold::Done) };
         Ok(match record.newest_write.cmp(&stamp.time) {
             Ordering::Equal => Retold::Done,
             _ if record.changed_in > stamp.epoch => {
@@ -384,11 +384,19 @@ impl Records<'_> {
                     false => Retold::Covered,
                 }
             }
-            // Ministers log the writes of a file in order.
+            // The later report of another session was repeated without this one.
+            Ordering::Greater if lacks_extension(&record.attributes, write) => Retold::Overtaken,
+            // Otherwise, ministers log the writes of a file in order.
             Ordering::Greater => Retold::Covered,
             Ordering::Less => Retold::Due,
         })
     }
+}
+
+/// Returns whether a file ends before the bytes of a report, although nothing has cut it since.
+fn lacks_extension(file: &Attributes, write: &Operation) -> bool {
+    matches!(write, Operation::ReportWrite { truncate_sequence, offset, end, .. }
+        if *end > file.size.max(*offset) && *truncate_sequence == file.layout.truncate_sequence())
 }
 
 impl Records<'_> {
@@ -437,10 +445,10 @@ impl Namespace {
         &self,
         state: &dyn KvRead,
         session: SessionId,
-        inode: InodeId,
+        write: &Operation,
         stamp: ChangeStamp,
     ) -> Result<Retold, KvError> {
-        self.records(state).retold(session, inode, stamp)
+        self.records(state).retold(session, write, stamp)
     }
 
     /// Tries a write on `view`, which includes the changes in `before`. Does not change the state.
@@ -653,7 +661,7 @@ impl Work<'_> {
         }
         let inode = operation.routing_inode();
         let stamp = ChangeStamp { time: self.time, epoch: self.epoch };
-        match self.records().retold(session, inode, stamp)? {
+        match self.records().retold(session, operation, stamp)? {
             Retold::Done | Retold::Covered => return Ok(()),
             Retold::Overtaken => return Err(FsError::Damaged.into()),
             Retold::Due => {}

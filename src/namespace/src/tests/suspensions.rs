@@ -131,8 +131,9 @@ fn a_write_of_a_late_session_counts_as_lost_before_and_after_its_suspension() {
         world.reign();
         world.must(&Command::BeginWithout { epoch: world.epoch, sessions: vec![OTHER] });
         world.set(file, SetAttributes { permissions: Some(0o600), ..Default::default() }).unwrap();
+        let write = Operation::SetAttributes { inode: file, set: SetAttributes::default() };
         let verdicts = |world: &World| {
-            [heir, stranger].map(|of| world.rules.retold(&world.kv, of, file, stamp).unwrap())
+            [heir, stranger].map(|of| world.rules.retold(&world.kv, of, &write, stamp).unwrap())
         };
         assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered], "{level:?}");
         suspend(&mut world, OTHER);

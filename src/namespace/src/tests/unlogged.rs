@@ -128,7 +128,7 @@ impl Memory {
             let view = ministry_types::kv::Kv::view(&world.kv);
             let look_up = |inode| self.files.get(&inode).cloned();
             let unlogged_view = UnloggedView::new(world.rules, &*view, &look_up);
-            match world.rules.retold(&unlogged_view, *session, inode, stamp).unwrap() {
+            match world.rules.retold(&unlogged_view, *session, operation, stamp).unwrap() {
                 Retold::Done | Retold::Covered => return,
                 Retold::Due => {}
                 Retold::Overtaken => panic!("{time:?}: nobody changed the file without it"),
@@ -435,7 +435,7 @@ fn a_write_that_comes_late_does_not_undo_what_was_logged_without_it() {
     memory.write(&mut world, &Caller::root(), &open).unwrap();
     let (time, Kept { epoch, session, .. }) = memory.kept.pop_first().unwrap();
     let stamp = ChangeStamp { time, epoch };
-    let retold = |world: &World| world.rules.retold(&world.kv, session, file, stamp).unwrap();
+    let retold = |world: &World| world.rules.retold(&world.kv, session, &open, stamp).unwrap();
     assert_eq!(retold(&world), Retold::Due);
     // The next minister does not receive it, and logs a change.
     world.reign();
@@ -443,7 +443,7 @@ fn a_write_that_comes_late_does_not_undo_what_was_logged_without_it() {
     world.apply(&Command::BeginWithout { epoch, sessions: vec![session] });
     world.set(file, mode(0o600)).unwrap();
     assert_eq!(retold(&world), Retold::Overtaken);
-    let of_other = world.rules.retold(&world.kv, other, file, stamp).unwrap();
+    let of_other = world.rules.retold(&world.kv, other, &open, stamp).unwrap();
     assert_eq!(of_other, Retold::Covered, "that minister had the writes of the other session");
     // A later minister has all reports, but the file stays without the write.
     world.reign();
@@ -683,4 +683,22 @@ fn after_a_wrong_clock_unlogged_writes_show_the_present_also_at_the_next_ministe
     memory.settle(&mut world, |_| true);
     let (touched, now) = (world.stat(file), Timestamp(2 * NOW.0 + 10));
     assert_eq!((touched.atime, touched.mtime), (now, now));
+}
+
+#[test]
+fn an_extension_is_lost_if_only_a_later_report_of_another_session_is_repeated() {
+    let (mut world, mut memory) = (World::new(), Memory::default());
+    let (file, other) = (chunked(&mut world, 100_000), SessionId([99; 16]));
+    world.open_session(other);
+    let before = world.stat(file);
+    let (extends, overwrites) = (report(&before, 100_000, 100_020), report(&before, 0, 10));
+    memory.write(&mut world, &Caller::root(), &extends).unwrap();
+    memory.write_by(other, &mut world, &Caller::root(), &overwrites).unwrap();
+    let (time, Kept { epoch, session, .. }) = memory.kept.pop_first().unwrap();
+    memory.die(&mut world);
+    memory.settle(&mut world, |_| true);
+    assert_eq!(world.stat(file).size, 100_000);
+    let stamp = ChangeStamp { time, epoch };
+    let retold = |write| world.rules.retold(&world.kv, session, write, stamp).unwrap();
+    assert_eq!([&extends, &overwrites].map(retold), [Retold::Overtaken, Retold::Covered]);
 }

@@ -197,8 +197,8 @@ impl Reports {
         write: &UnloggedWrite,
     ) -> Result<Option<Retold>, Refusal> {
         let Some(stamp) = write.last_known() else { return Ok(None) };
-        let (namespace, inode) = (self.member.machine.namespace(), write.operation.routing_inode());
-        self.reign.look(|view| namespace.retold(view, session, inode, stamp)).map(Some)
+        let namespace = self.member.machine.namespace();
+        self.reign.look(|view| namespace.retold(view, session, &write.operation, stamp)).map(Some)
     }
 
     /// Applies a write that an earlier minister acknowledged, or may have shown to others, unless

@@ -215,7 +215,7 @@ impl UnloggedTable {
         let retold = {
             let look_up = |inode| inner.unlogged.get(&inode).cloned();
             let view = UnloggedView::new(namespace, state, &look_up);
-            namespace.retold(&view, write.session, inode, last_known)?
+            namespace.retold(&view, write.session, write.operation, last_known)?
         };
         match retold {
             // The newer write was applied without this one.

@@ -31,7 +31,7 @@ fn an_unlogged_write_at_the_target_is_due_after_a_failover() {
     let stamp = ChangeStamp { time: Timestamp(1_000_000), epoch: cluster.at(TARGET).epoch };
     cluster.at(TARGET).reign();
     let World { rules, kv, .. } = cluster.of(file);
-    assert_eq!(rules.retold(kv, SESSION, file, stamp).unwrap(), Retold::Due);
+    assert_eq!(rules.retold(kv, SESSION, &append(file, b"late"), stamp).unwrap(), Retold::Due);
 }
 
 #[test]
