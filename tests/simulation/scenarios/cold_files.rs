@@ -306,11 +306,31 @@ fn write_while_copying(run: &mut Run) -> Option<()> {
     require(run.world.tier.items.pieces().contains_key(&piece), "a piece is deleted early")
 }
 
+/// The reader has the truncate marks from before the file was marked. The file has 2 MiB of ones, from `start`.
+fn cool_under_open_snapshot(run: &mut Run, inode: InodeId, start: u64) -> Option<()> {
+    let taken =
+        ask_operator(run, |operator| async move { operator.take_snapshot(InodeId::ROOT).await })?;
+    let (has_cooled, cooled) = tokio::sync::oneshot::channel();
+    start_with(run, "reader", Caching::Full, move |client| async move {
+        let view = client.snapshot(InodeId::ROOT, &taken.name).await?;
+        let file = view.open(&me(), inode, OpenFlags::READ).await?;
+        cooled.await.expect("the scenario sends it");
+        let found = file.read(start, 2 * MIB as usize).await?;
+        require(found == vec![1; 2 * MIB as usize], "an open snapshot shows the holes of cooling");
+        Ok(client)
+    });
+    until_stage(run, inode, 2, Stage::Cold { is_released: true })?;
+    // The replicas free the data after the release.
+    run.steps(1_000).then_some(())?;
+    has_cooled.send(()).ok()?;
+    until_working(run, 0).then_some(())
+}
+
 /// Under a snapshot, sequential writes save ahead. The hole of the next segment is not its data.
 fn write_up_to_cold_segment(run: &mut Run) -> Option<()> {
     let (inode, start, part) = (create(run, b"saved")?, SEGMENT_BYTES - MIB, MIB / 4);
     fill(run, inode, start..SEGMENT_BYTES + MIB, 1)?;
-    until_stage(run, inode, 2, Stage::Cold { is_released: true })?;
+    cool_under_open_snapshot(run, inode, start)?;
     let taken =
         ask_operator(run, |operator| async move { operator.take_snapshot(InodeId::ROOT).await })?;
     // The second write would save as much again as the first, which is beyond the segment.
