@@ -35,6 +35,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{KvError, KvRead, Visit};
 use ministry_types::operations::{AccessTimes, ChangeResult, Operation, Outcome};
 use ministry_types::{
@@ -404,14 +405,31 @@ impl Records<'_> {
     /// client. The epoch of the file's last change is no upper bound: a repeated write keeps its own.
     fn was_late(&self, session: SessionId, after: Epoch) -> Result<bool, KvError> {
         // The client can report in a new session before the end of the expired one is logged.
-        let (start, _) = self.keys.late_all(Namespace::predecessors(session).start);
-        let (_, end) = self.keys.late_all(session);
+        let sessions = [Namespace::predecessors(session).start, session];
+        Ok(self.has_late_mark(sessions, after)? || self.had_late_predecessor(session, after)?)
+    }
+
+    /// Returns whether a minister after this epoch began without one of the open sessions from `first` to `last`.
+    fn has_late_mark(&self, [first, last]: [SessionId; 2], after: Epoch) -> Result<bool, KvError> {
         let mut is_late = false;
-        self.each(&(start, end), |key, _| {
+        self.each(&(self.keys.late_all(first).0, self.keys.late_all(last).1), |key, _| {
             is_late |= Epoch(read_number(key)?) > after;
             Ok(ControlFlow::Continue(()))
         })?;
-        Ok(is_late || self.had_late_predecessor(session, after)?)
+        Ok(is_late)
+    }
+
+    /// Returns whether the log refuses an overtaken write. Below level 4, it knows only one of the causes, and ignores
+    /// the write otherwise. The minister checks all of them before it logs one.
+    fn refuses_overtaken(
+        &self,
+        session: SessionId,
+        inode: InodeId,
+        epoch: Epoch,
+    ) -> Result<bool, KvError> {
+        Ok(self.level()? >= FeatureLevel::OUTAGES
+            || (self.inode_here(inode)?.is_some_and(|record| record.changed_in > epoch)
+                && self.has_late_mark([session; 2], epoch)?))
     }
 }
 
@@ -662,8 +680,12 @@ impl Work<'_> {
         let inode = operation.routing_inode();
         let stamp = ChangeStamp { time: self.time, epoch: self.epoch };
         match self.records().retold(session, operation, stamp)? {
-            Retold::Done | Retold::Covered => return Ok(()),
-            Retold::Overtaken => return Err(FsError::Damaged.into()),
+            Retold::Overtaken
+                if self.records().refuses_overtaken(session, inode, self.epoch)? =>
+            {
+                return Err(FsError::Damaged.into());
+            }
+            Retold::Done | Retold::Covered | Retold::Overtaken => return Ok(()),
             Retold::Due => {}
         }
         match self.carry_out_write(operation, WriteOrigin::EarlierMinister)? {
