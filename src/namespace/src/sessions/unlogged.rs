@@ -181,6 +181,12 @@ impl Unlogged {
         self.writers.iter().any(|writer| *writer != session)
     }
 
+    /// Returns whether a user has set the mode or the access time. A later write to the file replaces neither.
+    pub fn sets_attributes(&self) -> bool {
+        self.written.as_ref().is_some_and(|written| written.permissions.is_some())
+            || self.atime.is_some_and(|atime| atime.shown != atime.since)
+    }
+
     /// Returns the time of the newest write.
     pub fn newest(&self) -> Option<Timestamp> {
         self.written.as_ref().map(|written| written.newest_write)
@@ -386,21 +392,43 @@ impl Records<'_> {
                 }
             }
             // The later report of another session was repeated without this one.
-            Ordering::Greater if lacks_extension(&record.attributes, write) => Retold::Overtaken,
+            Ordering::Greater
+                if self.lacks_report(&record.attributes, session, write, stamp)? =>
+            {
+                Retold::Overtaken
+            }
             // Otherwise, ministers log the writes of a file in order.
             Ordering::Greater => Retold::Covered,
             Ordering::Less => Retold::Due,
         })
     }
-}
 
-/// Returns whether a file ends before the bytes of a report, although nothing has cut it since.
-fn lacks_extension(file: &Attributes, write: &Operation) -> bool {
-    matches!(write, Operation::ReportWrite { truncate_sequence, offset, end, .. }
-        if *end > file.size.max(*offset) && *truncate_sequence == file.layout.truncate_sequence())
-}
+    /// Returns whether a file lacks the size or the blocks of a report, although nothing has cut it since.
+    fn lacks_report(
+        &self,
+        file: &Attributes,
+        session: SessionId,
+        write: &Operation,
+        stamp: ChangeStamp,
+    ) -> Result<bool, KvError> {
+        let Operation::ReportWrite { truncate_sequence, offset, end, allocated, .. } = write else {
+            return Ok(false);
+        };
+        if *truncate_sequence != file.layout.truncate_sequence() {
+            return Ok(false);
+        }
+        if *end > file.size.max(*offset) {
+            return Ok(true);
+        }
+        for (chunk, bytes) in allocated {
+            if self.read::<u64>(&self.keys.allocation(file.inode, *chunk))?.unwrap_or(0) < *bytes {
+                // A later report can also have freed the blocks. Only a late session can have been left out.
+                return self.was_late(session, stamp.epoch);
+            }
+        }
+        Ok(false)
+    }
 
-impl Records<'_> {
     /// Returns whether a minister after this epoch began without the reports of the session, or of an earlier one of its
     /// client. The epoch of the file's last change is no upper bound: a repeated write keeps its own.
     fn was_late(&self, session: SessionId, after: Epoch) -> Result<bool, KvError> {

@@ -702,3 +702,26 @@ fn an_extension_is_lost_if_only_a_later_report_of_another_session_is_repeated() 
     let retold = |write| world.rules.retold(&world.kv, session, write, stamp).unwrap();
     assert_eq!([&extends, &overwrites].map(retold), [Retold::Overtaken, Retold::Covered]);
 }
+
+#[test]
+fn the_blocks_of_a_late_write_into_a_hole_are_lost_if_only_a_later_report_is_repeated() {
+    let (mut world, mut memory) = (World::new(), Memory::default());
+    let (file, other) = (chunked(&mut world, 100_000), SessionId([99; 16]));
+    world.open_session(other);
+    let before = world.stat(file);
+    let (fills, overwrites) = (report(&before, 0, 50_000), report(&before, 0, 10));
+    memory.write(&mut world, &Caller::root(), &fills).unwrap();
+    memory.write_by(other, &mut world, &Caller::root(), &overwrites).unwrap();
+    let (time, Kept { epoch, session, .. }) = memory.kept.pop_first().unwrap();
+    memory.die(&mut world);
+    memory.settle(&mut world, |_| true);
+    assert_eq!(world.stat(file).allocated_bytes, 4096);
+    let stamp = ChangeStamp { time, epoch };
+    let verdicts = |world: &World| {
+        [&fills, &overwrites].map(|of| world.rules.retold(&world.kv, session, of, stamp).unwrap())
+    };
+    assert_eq!(verdicts(&world), [Retold::Covered; 2], "the other report may have freed them");
+    world.reign();
+    world.must(&Command::BeginWithout { epoch: world.epoch, sessions: vec![session] });
+    assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered]);
+}

@@ -418,14 +418,12 @@ impl Inner {
         self.bytes <= UNLOGGED_BYTES_MAX && self.unlogged.size() < UNLOGGED_FILES_MAX
     }
 
-    /// Returns whether a write builds on an unlogged write of another session. A report of bytes in
-    /// storage does not: it remains valid if the other write is lost.
+    /// Returns whether a write builds on an unlogged write of another session. A report of bytes in storage does not: it
+    /// remains valid if the other write is lost. But it would hide the loss of a `chmod` or `utimes`.
     fn builds_on_another(&self, operation: &Operation, session: SessionId) -> bool {
-        if matches!(operation, Operation::ReportWrite { .. }) {
-            return false;
-        }
-        let unlogged = self.unlogged.get(&operation.routing_inode());
-        unlogged.is_some_and(|unlogged| unlogged.is_of_another(session))
+        let Some(unlogged) = self.unlogged.get(&operation.routing_inode()) else { return false };
+        unlogged.is_of_another(session)
+            && (unlogged.sets_attributes() || !matches!(operation, Operation::ReportWrite { .. }))
     }
 
     fn write_unlogged(

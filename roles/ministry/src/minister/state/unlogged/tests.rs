@@ -147,6 +147,32 @@ fn a_write_over_the_unlogged_write_of_another_session_goes_through_the_log() {
 }
 
 #[test]
+fn a_report_over_the_unlogged_attributes_of_another_session_goes_through_the_log() {
+    let chmod = SetAttributes { permissions: Some(0o777), ..Default::default() };
+    let utimes = SetAttributes { atime: Some(SetTime::At(Timestamp(7))), ..Default::default() };
+    for change in [chmod, utimes] {
+        let world = World::new();
+        let inode = world.file;
+        let set = |set| Operation::SetAttributes { inode, set };
+        world.change(ONE, 2, set(SetAttributes { size: Some(100_000), ..Default::default() }));
+        let file = world.namespace.attributes(&world.state, inode).unwrap().unwrap();
+        let (truncate_sequence, allocated) = (file.layout.truncate_sequence(), vec![(0, 4096)]);
+        let (offset, end, turn) = (0, 9, 0);
+        let report =
+            Operation::ReportWrite { inode, truncate_sequence, offset, end, allocated, turn };
+        let is_unlogged = |id, write: &Operation| {
+            matches!(world.write(id, write), WriteOutcome::Answered(Ok(_), Some(_)))
+        };
+        assert!(is_unlogged(id(ONE, 3), &report) && is_unlogged(id(TWO, 1), &report));
+        world.settle();
+        assert!(is_unlogged(id(ONE, 4), &set(change)) && is_unlogged(id(ONE, 5), &report));
+        assert!(matches!(world.write(id(TWO, 2), &report), WriteOutcome::MustBeLogged));
+        world.settle();
+        assert!(is_unlogged(id(TWO, 2), &report));
+    }
+}
+
+#[test]
 fn writes_of_an_ended_session_take_no_replay_slots_of_the_one_that_tells_them() {
     let world = World::new();
     let written = world.write_again(TWO, 500, &append(world.file, "told"));
