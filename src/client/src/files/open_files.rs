@@ -180,6 +180,17 @@ impl FileHandle {
         self.report_losses(&self.opened.losses_reported)
     }
 
+    /// As [`FileHandle::check_losses`], and also for earlier losses that no program was told of, as in Linux. So
+    /// `sync FILE` fails while the writer has not noticed.
+    pub(crate) fn check_losses_at_sync(&self) -> Result<(), FsError> {
+        self.check_losses()?;
+        let file = self.file();
+        match file.losses_told.load(Ordering::Acquire) < file.losses() {
+            true => Err(file.tell_losses()),
+            false => Ok(()),
+        }
+    }
+
     /// As [`FileHandle::check_losses`], but the next `fsync` fails too. A child process closes inherited descriptors
     /// and ignores the result.
     pub(crate) fn check_losses_at_close(&self) -> Result<(), FsError> {
@@ -195,7 +206,7 @@ impl FileHandle {
         if refusals == 0 || seen.fetch_max(refusals, Ordering::AcqRel) >= refusals {
             return Ok(());
         }
-        Err(self.file().lost_by.lock().unwrap_or(FsError::Damaged))
+        Err(self.file().tell_losses())
     }
 
     /// Makes a write, unless earlier ones are refused before it goes on. It may have waited behind them in an outage.
@@ -224,7 +235,7 @@ impl FileHandle {
         self.opened
             .refusals_seen
             .fetch_max(self.file().refusals.load(Ordering::Acquire), Ordering::AcqRel);
-        Err(self.file().lost_by.lock().unwrap_or(FsError::Damaged))
+        Err(self.file().tell_losses())
     }
 }
 
@@ -255,6 +266,8 @@ pub(crate) struct OpenFile {
     newest: Mutex<Option<Attributes>>,
     /// How many times acknowledged writes were lost.
     losses: AtomicU64,
+    /// How many of these losses some program was told of.
+    losses_told: AtomicU64,
     /// How many of these losses are certain.
     refusals: AtomicU64,
     /// Why that happened last.
@@ -290,6 +303,12 @@ impl OpenFile {
     pub fn writes_refused(&self, why: FsError) {
         self.writes_lost(why);
         self.refusals.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Returns why writes were lost, for a call that fails because of it.
+    fn tell_losses(&self) -> FsError {
+        self.losses_told.fetch_max(self.losses.load(Ordering::Acquire), Ordering::AcqRel);
+        self.lost_by.lock().unwrap_or(FsError::Damaged)
     }
 
     /// Returns how many times acknowledged writes were lost.
@@ -469,6 +488,7 @@ impl OpenTable {
                 reports: Mutex::default(),
                 newest: Mutex::default(),
                 losses: AtomicU64::new(0),
+                losses_told: AtomicU64::new(0),
                 refusals: AtomicU64::new(0),
                 lost_by: Mutex::default(),
                 recent: Mutex::default(),

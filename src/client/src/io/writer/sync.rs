@@ -45,7 +45,7 @@ impl Syncer {
         {
             self.metadata.sessions.pending.young.synced(known.inode, *directory, known.size);
         }
-        handle.check_losses()
+        handle.check_losses_at_sync()
     }
 
     /// The order matters: kept data adds to journals and unlogged writes, and journals store staged files.
