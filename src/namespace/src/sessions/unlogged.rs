@@ -403,7 +403,7 @@ impl Records<'_> {
         })
     }
 
-    /// Returns whether a file lacks the size or the blocks of a report, although nothing has cut it since.
+    /// Returns whether a file lacks the size or the blocks of a report, and may never have had them.
     fn lacks_report(
         &self,
         file: &Attributes,
@@ -414,19 +414,16 @@ impl Records<'_> {
         let Operation::ReportWrite { truncate_sequence, offset, end, allocated, .. } = write else {
             return Ok(false);
         };
-        if *truncate_sequence != file.layout.truncate_sequence() {
-            return Ok(false);
-        }
-        if *end > file.size.max(*offset) {
+        let mut is_lacking = *end > file.size.max(*offset);
+        if is_lacking && *truncate_sequence == file.layout.truncate_sequence() {
             return Ok(true);
         }
         for (chunk, bytes) in allocated {
-            if self.read::<u64>(&self.keys.allocation(file.inode, *chunk))?.unwrap_or(0) < *bytes {
-                // A later report can also have freed the blocks. Only a late session can have been left out.
-                return self.was_late(session, stamp.epoch);
-            }
+            let key = self.keys.allocation(file.inode, *chunk);
+            is_lacking |= self.read::<u64>(&key)?.unwrap_or(0) < *bytes;
         }
-        Ok(false)
+        // A later cut or hole explains that too, but a newer mark can be a mere fence. Only a late session is left out.
+        Ok(is_lacking && self.was_late(session, stamp.epoch)?)
     }
 
     /// Returns whether a minister after this epoch began without the reports of the session, or of an earlier one of its

@@ -699,8 +699,15 @@ fn an_extension_is_lost_if_only_a_later_report_of_another_session_is_repeated() 
     memory.settle(&mut world, |_| true);
     assert_eq!(world.stat(file).size, 100_000);
     let stamp = ChangeStamp { time, epoch };
-    let retold = |write| world.rules.retold(&world.kv, session, write, stamp).unwrap();
-    assert_eq!([&extends, &overwrites].map(retold), [Retold::Overtaken, Retold::Covered]);
+    let verdicts = |world: &World| {
+        [&extends, &overwrites].map(|of| world.rules.retold(&world.kv, session, of, stamp).unwrap())
+    };
+    assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered]);
+    // The end of a lock adds a mark that cuts nothing.
+    world.reign();
+    world.must(&Command::BeginWithout { epoch: world.epoch, sessions: vec![session] });
+    world.must(&Command::Fence { epoch: world.epoch, inode: file });
+    assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered]);
 }
 
 #[test]
