@@ -51,7 +51,7 @@ install_crate() { # name, version, optimization level
 
 install_nextest() {
     # This fails if nextest is missing, or older than .config/nextest.toml allows.
-    ministry_as_user cargo-nextest nextest show-config version >/dev/null 2>&1 || install_crate cargo-nextest 0.9.143 0
+    ministry_as_user cargo-nextest nextest show-config version >/dev/null 2>&1 || install_crate cargo-nextest 0.9.155 0
 }
 
 install_prometheus() {
@@ -71,11 +71,11 @@ install_further_tools() {
 install_lint_tools() {
     ministry_require shellcheck 'python3-venv:/usr/lib64/python3*/ensurepip'
     install_prometheus
-    install_crate cargo-deny 0.22.2 0
+    install_crate cargo-deny 0.22.3 0
     if [[ ! -x "$TOOLS/bin/ruff" || ! -x "$TOOLS/bin/mypy" ]]; then
         echo "installing ruff and mypy into $TOOLS"
         ministry_as_user python3 -m venv --clear "$TOOLS/python"
-        ministry_as_user "$TOOLS/python/bin/pip" install --quiet --disable-pip-version-check ruff==0.14.0 mypy==1.18.2
+        ministry_as_user "$TOOLS/python/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0
         ministry_as_user ln -sf -t "$TOOLS/bin" "$TOOLS/python/bin/ruff" "$TOOLS/python/bin/mypy"
     fi
 }

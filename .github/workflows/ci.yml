@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests mount, and make loop devices and namespaces. Their folders must not be on an overlay.
       options: --privileged --init
       volumes: ["/dev:/dev", "/lib/modules:/lib/modules:ro", "/mnt/tmp:/tmp"]
@@ -38,7 +38,7 @@ jobs:
     needs: test
     runs-on: ubuntu-24.04
     # The programs then run with the C library of Debian 12, and with each later one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml

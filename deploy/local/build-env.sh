@@ -33,7 +33,7 @@ ministry_check_build() {
     fi
     ministry_as_user mkdir -p "$MINISTRY_BUILD" || return
     free="$(df -Pm -- "$MINISTRY_BUILD" | awk 'NR == 2 { print $4 }')"
-    if [[ ! -e "$MINISTRY_BUILD/release/deps" ]] && ((free < MINISTRY_BUILD_MIB)); then
+    if [[ ! -e "$MINISTRY_BUILD/release/build" ]] && ((free < MINISTRY_BUILD_MIB)); then
         ministry_complain "too little disk: $MINISTRY_BUILD has $free MiB free, and the build needs $MINISTRY_BUILD_MIB:" \
             "make room, or set XDG_CACHE_HOME"
         return

@@ -107,7 +107,7 @@ impl Queue {
         self.socket.write_all(&message)
     }
 
-    fn hold_packets(&mut self, delay: Duration) -> io::Result<std::convert::Infallible> {
+    fn hold_packets(&mut self, delay: Duration) -> io::Result<!> {
         // SAFETY: no memory is involved. By default, the kernel ends each sleep up to 50 µs late.
         unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1) };
         let (mut held, mut message) = (VecDeque::<([u8; 4], Instant)>::new(), [0; 4096]);

@@ -74,7 +74,7 @@ macro_rules! for_each_later_message {
 }
 
 fn line(value: &(impl Serialize + Debug)) -> String {
-    format!("{} {value:?}", HEXLOWER.encode(&postcard::to_stdvec(value).unwrap()))
+    format!("{} {value:?}", HEXLOWER.encode(&postcard::to_vec(value).unwrap()))
 }
 
 fn check<T: Serialize + DeserializeOwned + Debug>(file: &Path) {

@@ -29,7 +29,7 @@ fn names_of_any_bytes_up_to_255_are_kept() {
     let mut names: BTreeSet<OsString> = BTreeSet::new();
     names.insert("n".repeat(255).into());
     names.insert("\u{e4}".repeat(127).into());
-    for byte in (1..=255_u8).filter(|byte| ![b'/', b'.'].contains(byte)) {
+    for byte in (1..=255_u8).filter(|byte| !b"/.".contains(byte)) {
         names.insert(OsStr::from_bytes(&[byte]).to_owned());
         names.insert(OsStr::from_bytes(&[b'x', byte, b'y']).to_owned());
     }

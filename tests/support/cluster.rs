@@ -111,14 +111,14 @@ pub fn binaries() -> PathBuf {
         return PathBuf::from(folder);
     }
     let own = std::env::current_exe().expect("a program knows where it lies");
-    let folder = own.parent().and_then(Path::parent).expect("target/release/deps/test").to_owned();
-    for name in ["ministryd", "ministryctl"] {
-        assert!(
-            folder.join(name).exists(),
-            "there is no {name} in {folder:?}: cargo build --release -p ministryd -p ministryctl"
-        );
-    }
-    folder
+    // How deep cargo puts a test below the programs is its own matter.
+    let has_programs = |folder: &&Path| {
+        ["ministryd", "ministryctl"].iter().all(|name| folder.join(name).is_file())
+    };
+    let folder = own.ancestors().find(has_programs).unwrap_or_else(|| {
+        panic!("no programs are above {own:?}: cargo build --release -p ministryd -p ministryctl")
+    });
+    folder.to_owned()
 }
 
 /// Returns a program that tests/run has installed, or else its name for the search path.

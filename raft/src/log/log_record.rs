@@ -4,7 +4,7 @@
 //! endian), so that the entries of a group are adjacent and in order. Record: format number,
 //! CRC-32C of the rest, the rest in postcard.
 
-use ministry_types::{GroupId, LogPosition, format::LOG_RECORD_FORMAT};
+use ministry_types::{GroupId, LogPosition, encoding, format::LOG_RECORD_FORMAT};
 use ministry_wire::raft as mirror;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -55,8 +55,7 @@ pub(crate) fn entry_index(key: &[u8]) -> Option<u64> {
 fn seal<T: Serialize>(content: &T, room: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(HEADER_BYTES + room);
     record.extend_from_slice(&[LOG_RECORD_FORMAT, 0, 0, 0, 0]);
-    let mut record =
-        postcard::to_extend(content, record).expect("memory and plain data cannot fail");
+    let mut record = encoding::encode_after(record, content);
     let checksum = crc32c::crc32c(&record[HEADER_BYTES..]);
     record[1..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
     record
@@ -73,7 +72,7 @@ fn open<T: DeserializeOwned>(record: &[u8]) -> Result<T, LogError> {
     if checksum != crc32c::crc32c(content).to_le_bytes() {
         return Err(damaged("checksum mismatch in a record"));
     }
-    postcard::from_bytes(content).map_err(|error| LogError::Damaged(error.to_string()))
+    encoding::decode_first(content).map_err(|error| LogError::Damaged(error.to_string()))
 }
 
 pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {

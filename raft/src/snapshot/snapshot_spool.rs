@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use ministry_types::{GroupId, format::SNAPSHOT_FORMAT, limits};
+use ministry_types::{GroupId, encoding, format::SNAPSHOT_FORMAT, limits};
 use parking_lot::Mutex;
 
 use crate::Applied;
@@ -203,7 +203,7 @@ impl SnapshotSpool for FileSpool {
         let spool = SpoolFile { path, installing: self.installing(group) };
         file.write_all(MAGIC)?;
         file.write_all(&[SNAPSHOT_FORMAT])?;
-        write_frame(&mut file, &postcard::to_stdvec(applied).map_err(io::Error::other)?)?;
+        write_frame(&mut file, &postcard::to_vec(applied).map_err(io::Error::other)?)?;
         Ok(Box::new(FileWriter { file, spool }))
     }
 
@@ -221,7 +221,8 @@ impl SnapshotSpool for FileSpool {
         }
         let header = read_frame(&mut file, HEADER_BYTES_MAX)?;
         let header = header.ok_or_else(|| invalid("a spooled snapshot has no header"))?;
-        let applied = postcard::from_bytes(&header).map_err(|error| invalid(&error.to_string()))?;
+        let applied =
+            encoding::decode_first(&header).map_err(|error| invalid(&error.to_string()))?;
         let mut ended = false;
         let blocks = std::iter::from_fn(move || {
             if ended {

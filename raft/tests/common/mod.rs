@@ -89,7 +89,7 @@ impl StateMachine for List {
         let State { applied, commands } = self.state.lock().clone();
         let blocks: Vec<Bytes> = commands
             .chunks(100)
-            .map(|chunk| postcard::to_stdvec(chunk).map(Bytes::from).unwrap())
+            .map(|chunk| postcard::to_vec(chunk).map(Bytes::from).unwrap())
             .collect();
         Ok(Snapshot { applied, blocks: Box::new(blocks.into_iter().map(Ok)) })
     }

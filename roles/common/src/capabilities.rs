@@ -125,7 +125,7 @@ impl CapabilityKey {
 
     fn signed_bytes(&self, capability: &Capability) -> Vec<u8> {
         let Capability { inode, access, grant_version, expires, tag: _ } = capability;
-        postcard::to_stdvec(&(self.client, inode, access, grant_version, expires))
+        postcard::to_vec(&(self.client, inode, access, grant_version, expires))
             .expect("numbers encode")
     }
 

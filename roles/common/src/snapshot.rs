@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ministry_raft::{Blocks, StateError};
+use ministry_types::encoding;
 use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::limits::SNAPSHOT_BLOCK_BYTES;
@@ -48,7 +49,7 @@ fn blocks_of(max: usize, view: Box<dyn KvRead + Send>, from: Vec<u8>, to: Vec<u8
             Ok((records, _)) if records.is_empty() => None,
             Ok((records, rest)) => {
                 next = rest;
-                let bytes = postcard::to_stdvec(&records).expect("plain data always encodes");
+                let bytes = postcard::to_vec(&records).expect("plain data always encodes");
                 Some(Ok(Bytes::from(bytes)))
             }
             Err(error) => Some(Err(error)),
@@ -92,7 +93,7 @@ pub fn install(
     batch.delete_range(from.clone(), to.clone());
     kv.write(batch).map_err(kv_failed)?;
     for block in blocks {
-        let records: Vec<Record> = postcard::from_bytes(&block?)
+        let records: Vec<Record> = encoding::decode_first(&block?)
             .map_err(|error| StateError(format!("a snapshot cannot be decoded: {error}")))?;
         let mut batch = Batch::default();
         for (key, value) in records {

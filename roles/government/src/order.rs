@@ -16,7 +16,7 @@ use ministry_types::retention::RetentionChange;
 use ministry_types::tiers::TierChange;
 use ministry_types::{
     ClientId, ClusterId, Epoch, Incarnation, InodeId, MapVersion, MinistryId, NodeId, PgId, Term,
-    Timestamp,
+    Timestamp, encoding,
 };
 use ministry_wire::hello::{Role, Subject};
 use ministry_wire::register::Contact;
@@ -541,15 +541,14 @@ pub struct DecodeError(pub String);
 
 /// Encodes a value after its format number.
 pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let header = vec![GOVERNMENT_FORMAT];
-    postcard::to_extend(value, header).expect("plain data always encodes")
+    encoding::encode_after(vec![GOVERNMENT_FORMAT], value)
 }
 
 /// Decodes the output of [`encode`].
 pub(super) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
         Some((&GOVERNMENT_FORMAT, rest)) => {
-            postcard::from_bytes(rest).map_err(|error| DecodeError(error.to_string()))
+            encoding::decode_first(rest).map_err(|error| DecodeError(error.to_string()))
         }
         // Later formats added collections at the end of records. Other records ignore their lengths.
         Some((3..=6, rest)) => decode(&[&[GOVERNMENT_FORMAT], rest, &[0; 6]].concat()),

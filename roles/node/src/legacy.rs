@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ministry_namespace::Namespace;
 use ministry_raft::{RocksLog, SnapshotSpool, StateError, StateMachine};
 use ministry_types::kv::{Batch, Kv, KvRead, MemoryKv};
-use ministry_types::{GroupId, InodeId};
+use ministry_types::{GroupId, InodeId, encoding};
 
 use crate::government::{Government, GovernmentMachine};
 use crate::ministry::NamespaceMachine;
@@ -109,11 +109,11 @@ pub fn install_snapshot(
 }
 
 fn convert_block(block: &[u8]) -> Result<Bytes, StateError> {
-    let mut records: Vec<Record> = postcard::from_bytes(block).map_err(failed)?;
+    let mut records: Vec<Record> = encoding::decode_first(block).map_err(failed)?;
     for (key, value) in &mut records {
         if let Some(converted) = convert_record(key, value)? {
             *value = converted;
         }
     }
-    postcard::to_stdvec(&records).map(Bytes::from).map_err(failed)
+    postcard::to_vec(&records).map(Bytes::from).map_err(failed)
 }

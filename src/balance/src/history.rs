@@ -3,9 +3,9 @@
 //! A record has its length and its CRC-32C, each in four bytes. Then follow its format, the
 //! input and the decisions. Records of other formats are skipped.
 
-use ministry_types::Timestamp;
 use ministry_types::balance::Assignment;
 use ministry_types::load::{LOAD_INTERVAL, Permille};
+use ministry_types::{Timestamp, encoding};
 
 use crate::cluster::recent_usage;
 use crate::input::{Condition, Input, Timers};
@@ -28,7 +28,7 @@ pub fn is_idle(input: &Input, outcome: &Outcome) -> bool {
 
 /// Returns the record of a round.
 pub fn encode(input: &Input, decisions: &[Decision]) -> Vec<u8> {
-    let body = postcard::to_stdvec(&(FORMAT, input, decisions)).expect("plain data encodes");
+    let body = postcard::to_vec(&(FORMAT, input, decisions)).expect("plain data encodes");
     let header = [body.len() as u32, crc32c::crc32c(&body)].map(u32::to_le_bytes);
     [header.as_flattened(), &body].concat()
 }
@@ -43,8 +43,8 @@ fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 fn decode(body: &[u8]) -> Option<(Input, Vec<Decision>)> {
-    let (FORMAT, rest) = postcard::take_from_bytes(body).ok()? else { return None };
-    postcard::from_bytes(rest).ok()
+    let (FORMAT, rest) = encoding::take(body).ok()? else { return None };
+    encoding::decode_first(rest).ok()
 }
 
 /// Consecutive rounds in which a replay differs from the history in the same way.

@@ -35,8 +35,9 @@ pub(crate) struct Transport(Client<HttpsConnector<connect::HttpConnector>, HttpR
 impl Transport {
     /// With TLS, it trusts the authorities of this machine.
     pub fn new(uses_tls: bool) -> Result<Transport, String> {
-        let (builder, provider) =
-            (HttpsConnectorBuilder::new(), Arc::new(rustls::crypto::ring::default_provider()));
+        #[expect(deprecated, reason = "the connections of the cluster use ring too")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = HttpsConnectorBuilder::new();
         let builder = if uses_tls {
             let lacks = |_| "this machine trusts no authority: install ca-certificates".to_owned();
             builder.with_provider_and_native_roots(provider).map_err(lacks)?.https_only()

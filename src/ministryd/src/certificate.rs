@@ -1,7 +1,6 @@
 //! A node renews its certificate by itself, with the authority's key from its own copy of the
 //! cluster log. So a cluster starts even if all its certificates have expired.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
@@ -51,7 +50,7 @@ pub async fn at_start(
 }
 
 /// Renews the certificate whenever that is due. Cancel safe.
-pub async fn keep_fresh(mut renewal: Renewal, node: &Node, folder: &DataFolder) -> Infallible {
+pub async fn keep_fresh(mut renewal: Renewal, node: &Node, folder: &DataFolder) -> ! {
     loop {
         let signed = async {
             sign(folder, &node.government()).map(Into::into).map_err(|error| format!("{error:#}"))

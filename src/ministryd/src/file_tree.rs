@@ -19,7 +19,6 @@ mod pass_log;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -52,14 +51,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PROBE_RATE: u32 = 20_000;
 
 /// Updates the folder until dropped, which is always safe.
-pub async fn run(node: &Node, folder: &DataFolder, settings: &NodeSettings) -> Infallible {
+pub async fn run(node: &Node, folder: &DataFolder, settings: &NodeSettings) -> ! {
     let (top, log) = (folder.store("files"), folder.store("files-pass"));
     let every = settings.link_files_every.get();
     if every.is_zero() {
         if let Err(error) = blocking(move || remove(&log).and(remove(&top))).await {
             tracing::warn!(%error, "the folder 'files' could not be removed");
         }
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let tree = FileTree { me: folder.node, chunks: folder.store("chunks"), top, log: PassLog(log) };
     let mut maps = node.routing();

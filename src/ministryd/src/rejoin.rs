@@ -13,7 +13,6 @@
 //! If the president refuses or does not answer, the node ends, and its next start tries again. A node rejoins only once
 //! until an operator removes the folder `damaged`, so a bad disk is not refilled again and again.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,13 +58,13 @@ pub async fn if_damaged(folder: &Arc<DataFolder>) -> anyhow::Result<bool> {
 }
 
 /// Lets `doctor` name this node until an operator has removed the damaged stores. Cancel safe.
-pub async fn report(node: &Node, folder: &DataFolder) -> Infallible {
+pub async fn report(node: &Node, folder: &DataFolder) -> ! {
     loop {
         let damaged = folder.store(DAMAGED_FOLDER);
         let exists = spawn_blocking(move || damaged.exists()).await.unwrap_or(false);
         node.set_rejoined(exists);
         if !exists {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
         sleep(LOOK_INTERVAL).await;
     }

@@ -41,7 +41,7 @@ impl Acl {
 
     /// Returns the rights that it denies to nobody, apart from the owner.
     pub fn common_rights(&self) -> u32 {
-        let entries = self.0.get(4..).unwrap_or_default().chunks_exact(8);
+        let entries = self.0.get(4..).unwrap_or_default().as_chunks::<8>().0.iter();
         entries.filter(|entry| entry[0] != OWNER).fold(0o7, |all, entry| all & u32::from(entry[2]))
     }
 

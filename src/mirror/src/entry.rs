@@ -32,7 +32,7 @@ pub fn sha256(bytes: &[u8]) -> Hash {
 
 /// Returns one hash for the whole content of a file.
 pub fn content_hash(size: u64, blocks: &Blocks) -> Hash {
-    sha256(&postcard::to_stdvec(&(size, blocks)).expect("plain data"))
+    sha256(&postcard::to_vec(&(size, blocks)).expect("plain data"))
 }
 
 /// Identifies an object within its tree.

@@ -10,8 +10,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crc32c::crc32c;
-use ministry_types::Timestamp;
 use ministry_types::text::PathText;
+use ministry_types::{Timestamp, encoding};
 use serde::{Deserialize, Serialize};
 use tokio::task::coop::consume_budget;
 
@@ -93,7 +93,7 @@ impl Key<'_> {
     }
 
     fn hash(self) -> u32 {
-        crc32c(&postcard::to_stdvec(&self).expect("plain data"))
+        crc32c(&postcard::to_vec(&self).expect("plain data"))
     }
 }
 
@@ -145,7 +145,7 @@ impl Index {
     }
 
     pub fn set(&mut self, path: &Path, record: Option<Record>) -> Result<()> {
-        let body = postcard::to_stdvec(&(as_bytes(path), &record)).expect("plain data");
+        let body = postcard::to_vec(&(as_bytes(path), &record)).expect("plain data");
         let header = [body.len() as u32, crc32c(&body)].map(u32::to_le_bytes);
         let (start, mut frame) = (self.end, [header.as_flattened(), &body].concat());
         frame.resize(frame.len().next_multiple_of(ALIGNMENT as usize), 0);
@@ -250,7 +250,7 @@ impl Index {
         let Some((body, checksum)) = self.header(start)? else { return Ok(None) };
         let bytes = start..body.end.next_multiple_of(ALIGNMENT);
         let body = self.read(body)?;
-        let content = postcard::from_bytes(&body).ok().filter(|_| crc32c(&body) == checksum);
+        let content = encoding::decode_first(&body).ok().filter(|_| crc32c(&body) == checksum);
         Ok(content.map(|(path, record)| Frame { path: as_path(path).to_owned(), record, bytes }))
     }
 }

@@ -4,7 +4,7 @@
 
 use ministry_types::format::NAMESPACE_FORMAT;
 use ministry_types::operations::Operation;
-use ministry_types::{Attributes, ChangeStamp, Epoch, InodeId, SessionId, Timestamp};
+use ministry_types::{Attributes, ChangeStamp, Epoch, InodeId, SessionId, Timestamp, encoding};
 use serde::de::DeserializeOwned;
 
 use crate::Namespace;
@@ -94,8 +94,8 @@ struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {
     fn take<T: DeserializeOwned>(&mut self) -> Result<T, DecodeError> {
-        let (value, rest) = postcard::take_from_bytes(self.0)
-            .map_err(|error| DecodeError::Malformed(error.to_string()))?;
+        let (value, rest) =
+            encoding::take(self.0).map_err(|error| DecodeError::Malformed(error.to_string()))?;
         self.0 = rest;
         Ok(value)
     }

@@ -12,6 +12,10 @@ pub(crate) type Chain = Vec<CertificateDer<'static>>;
 
 /// Returns the cryptography provider, explicitly, so that no feature of a crate replaces it.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
+    #[expect(
+        deprecated,
+        reason = "only aws-lc has post-quantum key exchange, and it is a second large C library"
+    )]
     let mut provider = rustls::crypto::ring::default_provider();
     // File data is encrypted at each hop, and AES-128 has 10 rounds instead of 14. The key exchange and the
     // certificates have 128 bits of security too.

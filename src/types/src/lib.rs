@@ -17,6 +17,7 @@ pub mod capabilities;
 pub mod check;
 pub mod cold;
 pub mod coordination;
+pub mod encoding;
 pub mod errors;
 pub mod feed;
 pub mod fencing;

@@ -19,8 +19,10 @@ use std::io;
 use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
+use ministry_types::encoding::{self, Malformed};
 use ministry_types::limits::{CONTROL_FRAME_BYTES_MAX, PADDED_BYTES};
 use postcard::ser_flavors::Flavor;
+use postcard::{BufferFull, SerializerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::serde_transport;
@@ -46,7 +48,10 @@ pub enum CodecError {
     TooLarge,
     /// The bytes are not a message of the expected type.
     #[error("the bytes are not a message of the kind expected here: {0}")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[from] Malformed),
+    /// The message has a value without an encoding, such as a path that is not UTF-8.
+    #[error("the message has a value that cannot be encoded")]
+    Unencodable,
     /// The frame has more bytes than the message.
     #[error("{bytes} bytes follow the message in its frame: the programs may differ in version")]
     TrailingBytes {
@@ -67,27 +72,29 @@ struct FrameBuffer(Vec<u8>);
 
 impl Flavor for FrameBuffer {
     type Output = Vec<u8>;
+    type PushError = BufferFull;
+    type FinalizeError = !;
 
     // Called for each byte of an id, from other crates.
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), BufferFull> {
         if self.0.len() >= CONTROL_FRAME_BYTES_MAX {
-            return Err(postcard::Error::SerializeBufferFull);
+            return Err(BufferFull);
         }
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), BufferFull> {
         if self.0.len() + bytes.len() > CONTROL_FRAME_BYTES_MAX {
-            return Err(postcard::Error::SerializeBufferFull);
+            return Err(BufferFull);
         }
         self.0.extend_from_slice(bytes);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
+    fn finalize(self) -> Result<Vec<u8>, !> {
         Ok(self.0)
     }
 }
@@ -97,14 +104,14 @@ pub fn encode<T: Serialize + ?Sized>(message: &T) -> Result<Bytes, CodecError> {
     let buffer = FrameBuffer(Vec::with_capacity(MESSAGE_BYTES_USUAL));
     match postcard::serialize_with_flavor(message, buffer) {
         Ok(bytes) => Ok(Bytes::from(bytes)),
-        Err(postcard::Error::SerializeBufferFull) => Err(CodecError::TooLarge),
-        Err(error) => Err(CodecError::Malformed(error)),
+        Err(SerializerError::PushError(BufferFull)) => Err(CodecError::TooLarge),
+        Err(_) => Err(CodecError::Unencodable),
     }
 }
 
 /// Decodes one message, which must fill `bytes` completely.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let (message, rest) = postcard::take_from_bytes(bytes)?;
+    let (message, rest) = encoding::take(bytes)?;
     if rest.is_empty() { Ok(message) } else { Err(CodecError::TrailingBytes { bytes: rest.len() }) }
 }
 
@@ -130,7 +137,7 @@ impl<T: DeserializeOwned> Deserializer<T> for PostcardCodec {
     type Error = io::Error;
 
     fn deserialize(mut self: Pin<&mut Self>, bytes: &BytesMut) -> io::Result<T> {
-        let (message, rest) = postcard::take_from_bytes(bytes).map_err(CodecError::from)?;
+        let (message, rest) = encoding::take(bytes).map_err(CodecError::from)?;
         if !rest.is_empty() {
             if bytes.len() != PADDED_BYTES || rest.iter().any(|byte| *byte != 0) {
                 return Err(CodecError::TrailingBytes { bytes: rest.len() }.into());
@@ -236,7 +243,7 @@ mod tests {
     fn a_length_that_lies_takes_no_memory() {
         // Number 1, then a payload that claims 2^60 bytes.
         let mut bytes = vec![1];
-        bytes.extend(postcard::to_stdvec(&(1u64 << 60)).unwrap());
+        bytes.extend(postcard::to_vec(&(1u64 << 60)).unwrap());
         assert!(decode::<Message>(&bytes).is_err());
     }
 }

@@ -27,7 +27,7 @@ use ministry_types::shadows::Shadow;
 use ministry_types::stores::Replica;
 use ministry_types::{
     ChunkNumber, Epoch, Incarnation, InodeId, MapVersion, NodeId, ObjectId, PgId, ShardId,
-    SpaceChange, TruncateMark, UncertainRegions,
+    SpaceChange, TruncateMark, UncertainRegions, encoding,
 };
 use serde::de::DeserializeOwned;
 
@@ -884,7 +884,7 @@ pub enum FrameError {
     },
     /// The header does not decode.
     #[error("a header does not decode: {0}")]
-    Header(#[from] postcard::Error),
+    Header(#[from] encoding::Malformed),
     /// The connection failed.
     #[error("the connection failed: {0}")]
     Io(#[from] std::io::Error),
@@ -940,7 +940,7 @@ pub fn encode_padded_head<O: Serialize>(
     payload: usize,
     target: &mut BytesMut,
 ) -> Result<(), FrameError> {
-    let mut header = postcard::to_stdvec(header)?;
+    let mut header = encoding::encode_after(Vec::new(), header);
     header.resize(header.len().max(length), 0);
     checked(header.len(), payload)?;
     target.reserve(PREFIX_BYTES + header.len());
@@ -978,7 +978,7 @@ impl<I: DeserializeOwned, O> Decoder for FrameCodec<I, O> {
             return Ok(None);
         }
         self.wanted = None;
-        let header = postcard::from_bytes(&source.split_to(header))?;
+        let header = encoding::decode_first(&source.split_to(header))?;
         let payload = source.split_to(payload).freeze();
         Ok(Some(Frame { header, payload }))
     }

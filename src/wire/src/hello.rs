@@ -27,7 +27,7 @@ use std::fmt;
 use std::io;
 
 use ministry_types::format::FeatureLevel;
-use ministry_types::{ClientId, ClusterId, NodeId, StoresId};
+use ministry_types::{ClientId, ClusterId, NodeId, StoresId, encoding};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -423,7 +423,7 @@ where
     let version = read_prelude(io, HELLO_MAGIC).await?;
     let body = read_body(io).await?;
     let (hello, rest): (Hello, _) = decode(version, &body)?;
-    let host = postcard::from_bytes::<String>(rest).ok();
+    let host = encoding::decode_first::<String>(rest).ok();
     Ok(Hello { host: host.filter(|host| check_name(host).is_ok()), ..hello })
 }
 
@@ -475,7 +475,7 @@ fn decode<T: serde::de::DeserializeOwned>(
     if version < NEGOTIATED_SINCE {
         return Err(HelloError::WireVersion { theirs: version });
     }
-    Ok(postcard::take_from_bytes(body).map_err(codec::CodecError::from)?)
+    Ok(encoding::take(body).map_err(codec::CodecError::from)?)
 }
 
 fn push_body(frame: &mut Vec<u8>, body: &[u8]) -> Result<(), HelloError> {

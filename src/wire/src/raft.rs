@@ -272,7 +272,7 @@ mod tests {
             committed: Some(position),
             entries: vec![Entry { position, body: Body::Commands(vec!["command".into()]) }],
         };
-        let bytes = postcard::to_stdvec(&request).unwrap();
+        let bytes = postcard::to_vec(&request).unwrap();
         assert_eq!(postcard::from_bytes::<RaftRequest>(&bytes).unwrap(), request);
     }
 }

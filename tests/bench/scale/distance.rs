@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ministry_client::{BoxedStream, Connector, TcpConnector};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, join, simplex, split};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, join, split};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
@@ -22,7 +22,7 @@ impl Connector for DistantConnector {
     fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<BoxedStream>> {
         Box::pin(async move {
             let ((from, to), (late, relay)) =
-                (split(TcpConnector.connect(address).await?), simplex(BUFFER_BYTES));
+                (split(TcpConnector.connect(address).await?), duplex(BUFFER_BYTES));
             tokio::spawn(delay(from, relay));
             Ok(Box::new(join(late, to)) as BoxedStream)
         })

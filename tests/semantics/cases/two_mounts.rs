@@ -417,7 +417,7 @@ const CASES: &[Case] = &[
             same("byte", old.byte(5000), b'a');
             let writer = s.root.writer("f").ok();
             s.root.pwrite(&writer, "b", 5000).gives(1);
-            holds("the old or the new byte", [b'a', b'b'].contains(&old.byte(5000)));
+            holds("the old or the new byte", b"ab".contains(&old.byte(5000)));
             drop(old);
             let again = s.far.reader("f").ok();
             let new = s.far.mmap(&again, 8192, PROT_READ, MAP_SHARED).ok();
@@ -505,7 +505,7 @@ const CASES: &[Case] = &[
                 drop(map);
                 let found = s.far.get("f");
                 same("size", found.len(), 100);
-                holds("the byte before the end", [b'a', b'b'].contains(&found[10]));
+                holds("the byte before the end", b"ab".contains(&found[10]));
             }
         },
     ),
@@ -536,7 +536,7 @@ const CASES: &[Case] = &[
             let file = s.far.reader("f").ok();
             let map = s.far.mmap(&file, 8192, PROT_READ, MAP_SHARED).ok();
             same("byte", map.byte(5000), b'a');
-            for letter in [b'b', b'c'] {
+            for letter in *b"bc" {
                 let writer = s.root.writer("f").ok();
                 s.root.pwrite(&writer, [letter], 5000).gives(1);
                 let name = format!("/proc/thread-self/fd/{}", file.number());

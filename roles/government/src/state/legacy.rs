@@ -8,7 +8,7 @@ use ministry_raft::StateError;
 use ministry_types::format::GOVERNMENT_FORMAT;
 use ministry_types::government::{Event, NodeCondition, NodeProfile};
 use ministry_types::placement::{PgMap, PlacementGroup};
-use ministry_types::{Incarnation, LogIndex, MinistryId, NodeId};
+use ministry_types::{Incarnation, LogIndex, MinistryId, NodeId, encoding};
 use serde::de::DeserializeOwned;
 
 use super::nodes::Node;
@@ -69,7 +69,7 @@ struct Reader<'a>(&'a [u8]);
 impl Reader<'_> {
     fn take<T: DeserializeOwned>(&mut self) -> Result<T, DecodeError> {
         let (value, rest) =
-            postcard::take_from_bytes(self.0).map_err(|error| DecodeError(error.to_string()))?;
+            encoding::take(self.0).map_err(|error| DecodeError(error.to_string()))?;
         self.0 = rest;
         Ok(value)
     }

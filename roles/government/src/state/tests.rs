@@ -245,7 +245,7 @@ fn a_pool_that_follows_a_split_has_groups_of_its_own() {
     assert_eq!(government.map().group_of(inode, 0), None);
     let pool = NewPool { id, replication, groups: members_of_a_pool() };
     assert_eq!(government.with_new_pool(&pool, |_| OrderReply::Done), OrderReply::Done);
-    let sent = postcard::to_stdvec(&government.map()).unwrap();
+    let sent = postcard::to_vec(&government.map()).unwrap();
     let map: ClusterMap = postcard::from_bytes(&sent).unwrap();
     let used: BTreeSet<_> = (0..2000).map(|chunk| map.group_of(inode, chunk).unwrap().0).collect();
     assert_eq!(used, (65..129).collect());

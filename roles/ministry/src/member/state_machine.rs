@@ -23,7 +23,7 @@ use ministry_types::kv::{Batch, Kv, KvError, KvRead};
 use ministry_types::migration::BatchNumber;
 use ministry_types::transactions::{Completion, TransactionId};
 use ministry_types::volumes::Volumes;
-use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId};
+use ministry_types::{Epoch, InodeId, LogIndex, MinistryId, NodeId, encoding};
 use ministry_wire::trace::TraceId;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -83,12 +83,12 @@ pub struct NamespaceMachine {
 }
 
 fn encode_applied(applied: &Applied) -> Vec<u8> {
-    postcard::to_extend(applied, vec![NAMESPACE_FORMAT]).expect("plain data always encodes")
+    encoding::encode_after(vec![NAMESPACE_FORMAT], applied)
 }
 
 fn decode_applied(bytes: &[u8]) -> Result<Applied, StateError> {
     match bytes.split_first() {
-        Some((&NAMESPACE_FORMAT, rest)) => postcard::from_bytes(rest)
+        Some((&NAMESPACE_FORMAT, rest)) => encoding::decode_first(rest)
             .map_err(|error| StateError(format!("the applied record cannot be decoded: {error}"))),
         _ => Err(StateError(
             "the state of a ministry has an unknown format; start the newer version of ministryd \

@@ -75,7 +75,7 @@ fn an_order_stores_and_sends_only_what_it_changes() {
     first.extend(orders.iter().map(|(order, ..)| order.clone()));
     apply(&in_one_batch, &first);
     let sent = |from: &GovernmentMachine, known: MapVersion| {
-        postcard::to_extend(&from.map_since(known).unwrap(), Vec::new()).unwrap()
+        postcard::to_vec(&from.map_since(known).unwrap()).unwrap()
     };
     let mut clients = vec![(ClusterMap::default(), HostNames::new())];
     for (order, most_stored, most_sent) in orders {

@@ -50,7 +50,7 @@ pub async fn prove(
     }
     // Otherwise a block of an ended dispute would count as damaged.
     disputes::note(copies, epoch, bytes, None).await;
-    Ok(Some(proof).filter(|_| !found.repaired.contains(&view.me)))
+    Ok((!found.repaired.contains(&view.me)).then_some(proof))
 }
 
 /// Ends a dispute within these bytes, because all in-sync members have just got them from a tier.

@@ -521,6 +521,6 @@ pub async fn answer_list(
 ) -> Result<(DataOutcome, Bytes), DataError> {
     let page =
         replication.local.objects(replication.view.range(pg), inodes.clone(), PAGE_OBJECTS).await?;
-    let payload = postcard::to_stdvec(&page).expect("plain data always encodes");
+    let payload = postcard::to_vec(&page).expect("plain data always encodes");
     Ok((DataOutcome::Listed { end: page_end(&page, inodes) }, payload.into()))
 }

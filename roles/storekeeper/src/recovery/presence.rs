@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId};
+use ministry_types::{Epoch, Incarnation, InodeId, NodeId, ObjectId, PgId, encoding};
 use ministry_wire::data::{DataAction, DataError, DataOutcome};
 use parking_lot::Mutex;
 
@@ -224,7 +224,7 @@ pub(super) async fn list(
     let reply =
         copies::ask_of_group(replication, since, pg, node, DataAction::List { inodes }).await?;
     let Some((outcome, payload)) = reply else { return Ok(None) };
-    match (outcome, postcard::from_bytes(&payload)) {
+    match (outcome, encoding::decode_first(&payload)) {
         (DataOutcome::Listed { end }, Ok(page)) => Ok(Some((end, page))),
         (other, _) => Err(DataError::Disk(format!("unexpected reply {other:?} to a listing"))),
     }

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ministry_types::regions::join_ranges;
-use ministry_types::{Epoch, NodeId, ObjectId};
+use ministry_types::{Epoch, NodeId, ObjectId, encoding};
 use ministry_wire::data::{DataAction, DataOutcome, DataRequest};
 
 use super::Recovery;
@@ -42,7 +42,7 @@ pub(super) fn without(ranges: &[Range<u64>], gaps: &[Range<u64>]) -> Ranges {
 /// Answers [`DataAction::Dirty`] and [`DataAction::Missed`].
 pub fn answer(recovery: &Recovery, request: &DataRequest) -> (DataOutcome, Bytes) {
     let ranges = read(recovery, request.object(), &request.action);
-    (DataOutcome::Done, postcard::to_stdvec(&ranges).expect("plain data always encodes").into())
+    (DataOutcome::Done, postcard::to_vec(&ranges).expect("plain data always encodes").into())
 }
 
 fn read(recovery: &Recovery, object: ObjectId, action: &DataAction) -> Ranges {
@@ -78,7 +78,7 @@ async fn ask(
         if reply.is_none() {
             copies.ensure_present(node)?;
         }
-        let ranges = reply.and_then(|(_, payload)| postcard::from_bytes(&payload).ok());
+        let ranges = reply.and_then(|(_, payload)| encoding::decode_first(&payload).ok());
         ranges.unwrap_or_else(|| vec![bytes.clone()])
     };
     join_ranges(&mut ranges);

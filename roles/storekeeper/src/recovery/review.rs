@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ministry_types::limits::DATA_FRAME_BYTES_MAX;
-use ministry_types::{Epoch, NodeId, PgId, UncertainRegions};
+use ministry_types::{Epoch, NodeId, PgId, UncertainRegions, encoding};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, Returning};
 
 use super::copies::ask_of_group;
@@ -25,7 +25,7 @@ pub(super) async fn of(
         ask(DataAction::Witness { process, generation }).await?;
     }
     let Some((_, payload)) = ask(DataAction::Review).await? else { return Ok(None) };
-    let Returning { processes, regions } = postcard::from_bytes(&payload)
+    let Returning { processes, regions } = encoding::decode_first(&payload)
         .map_err(|error| DataError::Waiting(format!("node {}: {error}", node.short())))?;
     Ok(processes.contains(&process).then_some(regions))
 }
@@ -64,7 +64,7 @@ pub async fn answer(
     regions.objects.retain(|(object, _)| objects.contains(*object));
     regions.objects.extend(replication.changes.doubts(pg, replication.view.standing(pg)));
     let encode = |returning: &Returning| {
-        Bytes::from(postcard::to_stdvec(returning).expect("plain data always encodes"))
+        Bytes::from(postcard::to_vec(returning).expect("plain data always encodes"))
     };
     let mut answer = Returning { processes, regions };
     let mut payload = encode(&answer);

@@ -37,7 +37,7 @@ use futures::stream::FuturesUnordered;
 use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX};
 use ministry_types::stores::Replica;
-use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark};
+use ministry_types::{Epoch, InodeId, NodeId, ObjectId, PgId, TruncateMark, encoding};
 use ministry_wire::data::{DataAction, DataError, DataOutcome, DataRequest, Unfinished};
 use tokio::time::{Instant, timeout_at};
 
@@ -236,7 +236,7 @@ async fn try_settle(
     let DataOutcome::Settled { loans } = outcome else {
         return Err(format!("unexpected reply {outcome:?}"));
     };
-    let changes = postcard::from_bytes(&payload).map_err(|error| error.to_string())?;
+    let changes = encoding::decode_first(&payload).map_err(|error| error.to_string())?;
     let left = |(node, millis)| (node, Duration::from_millis(u64::from(millis)));
     Ok((loans.into_iter().map(left).collect(), changes))
 }
@@ -247,7 +247,7 @@ fn encoded(mut changes: Vec<Unfinished>) -> Vec<u8> {
     let mut gap = 0;
     loop {
         changes = merged(changes, gap);
-        let payload = postcard::to_stdvec(&changes).expect("plain data always encodes");
+        let payload = postcard::to_vec(&changes).expect("plain data always encodes");
         if payload.len() <= DATA_FRAME_BYTES_MAX || gap == u64::MAX {
             return payload;
         }

@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ministry_types::{Epoch, GroupRange, InodeId, NodeId, ObjectId, PgId};
+use ministry_types::{Epoch, GroupRange, InodeId, NodeId, ObjectId, PgId, encoding};
 use ministry_wire::data::{
     CHANGE_SLOTS_MAX, ChangeId, DataAction, DataError, DataOutcome, DataRequest,
 };
@@ -144,7 +144,7 @@ pub async fn share(replication: &Replication, pg: PgId, since: Epoch, members: &
     });
     let request = DataRequest::of_group(pg, since, DataAction::Remember);
     for part in changes.chunks(SHARED_AT_ONCE) {
-        let payload = Bytes::from(postcard::to_stdvec(part).expect("plain data always encodes"));
+        let payload = Bytes::from(postcard::to_vec(part).expect("plain data always encodes"));
         for node in members {
             let delivery = Delivery { replication, node: *node, since, number: 0 };
             if let Err(error) = deliver(&delivery, request.clone(), &payload, |_| {}).await {
@@ -161,7 +161,7 @@ pub fn answer(
     payload: &Bytes,
 ) -> Result<DataOutcome, DataError> {
     let changes: Vec<(InodeId, ChangeId)> =
-        postcard::from_bytes(payload).map_err(|error| DataError::Invalid(error.to_string()))?;
+        encoding::decode_first(payload).map_err(|error| DataError::Invalid(error.to_string()))?;
     let shard = replication.view.range(pg).shard;
     for (inode, change) in changes {
         replication.effects.note(ObjectId { inode, shard }, change);

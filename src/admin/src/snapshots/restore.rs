@@ -86,7 +86,7 @@ impl<'a> Copier<'a> {
     ) -> Result<(RestoredOut, bool), Failure> {
         let (tally, Reader { client, caller, .. }) = (Tally::default(), self.reader);
         let mut restore = Restore::new(source, &self.target, &tally);
-        restore.user = Some(caller).filter(|_| caller.uid != 0 || client.maps_ids());
+        restore.user = (caller.uid != 0 || client.maps_ids()).then_some(caller);
         (restore.kept_at, restore.preview) =
             (kept_at.map(|at| at.strip_prefix("/")).transpose()?, preview);
         let meet = |path: &Path, inode| self.volumes.iter().for_each(|all| all.meet(path, inode));

@@ -323,7 +323,7 @@ impl WriteBehind {
         let Some(offset) = place(file.size) else { return Keeping::No };
         let now = Instant::now();
         let reserve = |bytes| (bytes < UNWRITTEN_BYTES_MAX).then_some(bytes + data.len());
-        if file.is_full(now) || self.bytes.fetch_update(Relaxed, Relaxed, reserve).is_err() {
+        if file.is_full(now) || self.bytes.try_update(Relaxed, Relaxed, reserve).is_err() {
             // The data of other files may wait for a placement group that is down.
             return if file.written < file.newest { Keeping::Full } else { Keeping::No };
         }

@@ -100,7 +100,7 @@ impl Session {
     pub(super) fn count_idle_step(&self) {
         let step = |left: u32| left.checked_sub(1);
         let _none_left =
-            self.steps_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, step).is_err();
+            self.steps_left.try_update(Ordering::AcqRel, Ordering::Acquire, step).is_err();
     }
 
     /// Returns the number of steps since its last use.
@@ -112,7 +112,7 @@ impl Session {
     pub(super) fn expire_after(&self, steps: u32) {
         let expire = |left: u32| (left + steps <= IDLE_STEPS).then_some(0);
         let _is_used =
-            self.steps_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, expire).is_err();
+            self.steps_left.try_update(Ordering::AcqRel, Ordering::Acquire, expire).is_err();
     }
 
     pub(super) fn was_used(&self) -> bool {

@@ -10,6 +10,8 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 
+use ministry_types::encoding;
+
 /// The version of all that a process leaves to its successor, which refuses one that it does not know.
 pub const STATE_VERSION: u32 = 1;
 
@@ -81,12 +83,12 @@ pub(crate) fn clone_device(device: &OwnedFd) -> io::Result<OwnedFd> {
 
 /// Encodes state with its version.
 pub(crate) fn encode(state: &impl serde::Serialize) -> io::Result<Vec<u8>> {
-    postcard::to_stdvec(&(STATE_VERSION, state)).map_err(io::Error::other)
+    postcard::to_vec(&(STATE_VERSION, state)).map_err(io::Error::other)
 }
 
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    match postcard::take_from_bytes::<u32>(bytes).map_err(io::Error::other)? {
-        (STATE_VERSION, rest) => postcard::from_bytes(rest).map_err(io::Error::other),
+    match encoding::take::<u32>(bytes).map_err(io::Error::other)? {
+        (STATE_VERSION, rest) => encoding::decode_first(rest).map_err(io::Error::other),
         (other, _) => Err(io::Error::other(format!(
             "the mount's state has version {other}, and this program reads {STATE_VERSION}"
         ))),

@@ -1,7 +1,6 @@
 //! Keeps a mirror current. Events only say where to look, so their order and repetition do not matter.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::io;
 use std::mem::take;
 use std::time::{Duration, UNIX_EPOCH};
@@ -35,7 +34,7 @@ type Report<'a> = &'a mut (dyn FnMut(Summary) + Send);
 
 impl Mirror {
     /// Passes over the whole tree, and then copies its changes. Reports each round. After an outage it begins again.
-    pub async fn follow(&self, report: Report<'_>) -> Result<Infallible> {
+    pub async fn follow(&self, report: Report<'_>) -> Result<!> {
         let (mut has_begun, mut known) = (false, Known::default());
         loop {
             let Err(error) = async {
@@ -68,7 +67,7 @@ impl Mirror {
         marker: &dyn File,
         known: &mut Known,
         report: Report<'_>,
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         let no_feed = || Error::Feed(io::Error::other("a manifest does not change"));
         let live = self.source.live().ok_or_else(no_feed)?;
         let mut run = Run::open(self, marker).await?;
@@ -88,12 +87,7 @@ impl Mirror {
         Err(ended)
     }
 
-    async fn rounds(
-        &self,
-        live: &dyn Tree,
-        run: &mut Run<'_>,
-        report: Report<'_>,
-    ) -> Result<Infallible> {
+    async fn rounds(&self, live: &dyn Tree, run: &mut Run<'_>, report: Report<'_>) -> Result<!> {
         let mut changes = live.watch().await.map_err(Error::Feed)?;
         let (sender, mut queue) = mpsc::channel(QUEUED_EVENTS);
         let _reader = AbortOnDropHandle::new(tokio::spawn(async move {

@@ -1,7 +1,6 @@
 //! Keeps a stash in sync. Events only say where to look.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::mem::take;
 use std::path::{Path, PathBuf};
@@ -165,7 +164,7 @@ impl Lookout for Pending<'_> {
 
 impl Stash {
     /// Syncs the whole tree, and then each change. Reports each round, and each error that it waits out.
-    pub async fn follow(&self, report: &mut dyn FnMut(Result<Report>)) -> Result<Infallible> {
+    pub async fn follow(&self, report: &mut dyn FnMut(Result<Report>)) -> Result<!> {
         // They outlast an outage, and so tell of a revival that has ended it.
         let (mut events, mut hints) = (None, Hints::default());
         loop {
@@ -185,7 +184,7 @@ impl Stash {
         events: &mut Option<Events>,
         hints: &mut Hints,
         report: &mut dyn FnMut(Result<Report>),
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         let mut run = Run::open(self, None).await?;
         run.sides.tree(Side::Cluster).ensure_in_place().await?;
         let watch = async |side: Side| {

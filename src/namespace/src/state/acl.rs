@@ -69,7 +69,7 @@ fn little_u32(bytes: &[u8], at: usize) -> Option<u32> {
 }
 
 impl AclEntry {
-    fn decode(bytes: &[u8]) -> Option<AclEntry> {
+    fn decode(bytes: &[u8; ENTRY_BYTES]) -> Option<AclEntry> {
         let tag = little_u16(bytes, 0)?;
         let permissions = u32::from(little_u16(bytes, 2)?);
         let id = little_u32(bytes, 4)?;
@@ -120,7 +120,7 @@ impl Acl {
         if entries.len() / ENTRY_BYTES > ACL_ENTRIES_MAX {
             return Err(FsError::TooLarge);
         }
-        let entries = entries.chunks_exact(ENTRY_BYTES).map(AclEntry::decode);
+        let entries = entries.as_chunks().0.iter().map(AclEntry::decode);
         let entries: Vec<AclEntry> = entries.collect::<Option<_>>().ok_or(FsError::Invalid)?;
         if entries.is_empty() {
             return Ok(None);

@@ -15,7 +15,7 @@ use ministry_types::operations::{ChangeResult, JournalStep, Operation};
 use ministry_types::transactions::Prepared;
 use ministry_types::{
     Caller, ChangeStamp, ClientId, Epoch, FsError, InodeId, MinistryId, NodeId, SessionId,
-    Timestamp,
+    Timestamp, encoding,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -567,7 +567,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Enough for the record of an inode, so that it does not grow step by step.
     let mut bytes = Vec::with_capacity(128);
     bytes.push(NAMESPACE_FORMAT);
-    postcard::to_extend(value, bytes).expect("all types of this crate can be encoded")
+    encoding::encode_after(bytes, value)
 }
 
 /// Decodes the result of [`encode`]. Rejects trailing bytes.
@@ -576,7 +576,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError
     if *format != NAMESPACE_FORMAT {
         return Err(DecodeError::Format { found: *format });
     }
-    match postcard::take_from_bytes(body) {
+    match encoding::take(body) {
         Ok((value, [])) => Ok(value),
         Ok((_, rest)) => Err(DecodeError::Malformed(format!("{} trailing bytes", rest.len()))),
         Err(error) => Err(DecodeError::Malformed(error.to_string())),

@@ -95,9 +95,8 @@ pub(super) fn crc_padded(block: &[u8]) -> u32 {
 /// Returns whether all bytes are zero.
 pub fn is_zero(bytes: &[u8]) -> bool {
     // The compiler compares chunks of 16 bytes in registers.
-    let mut chunks = bytes.chunks_exact(16);
-    let whole = chunks.by_ref().all(|chunk| chunk == [0; 16]);
-    whole && chunks.remainder().iter().all(|byte| *byte == 0)
+    let (chunks, rest) = bytes.as_chunks::<16>();
+    chunks.iter().all(|chunk| *chunk == [0; 16]) && rest.iter().all(|byte| *byte == 0)
 }
 
 /// Splits `data`, which begins at `offset` of its file, at block boundaries.

@@ -11,6 +11,7 @@
 //! closed.
 
 use bytes::{Bytes, BytesMut};
+use ministry_types::encoding;
 use ministry_types::limits::PADDED_BYTES;
 use ministry_wire::data::{
     Frame, FrameError, FrameLengths, PREFIX_BYTES, decode_prefix, encode_padded_head,
@@ -66,7 +67,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         &mut self,
         lengths: FrameLengths,
     ) -> Result<H, FrameError> {
-        Ok(postcard::from_bytes(&self.exactly(lengths.header).await?)?)
+        Ok(encoding::decode_first(&self.exactly(lengths.header).await?)?)
     }
 
     /// Reads the payload of the frame whose header was just read.

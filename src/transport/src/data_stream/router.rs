@@ -16,7 +16,6 @@
 //! A [`DataFailure`]. After [`DataFailure::TimedOut`], a change may or may not have happened.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -457,7 +456,7 @@ impl DataRouter {
     }
 
     /// Suspects a master again and again. A request gets no error if its packets are lost.
-    async fn suspect_later(&self, master: NodeId) -> Infallible {
+    async fn suspect_later(&self, master: NodeId) -> ! {
         loop {
             tokio::time::sleep(SUSPECT_MASTER_AFTER).await;
             self.suspects.add(master);

@@ -30,7 +30,7 @@ impl DataConnector for InMemory {
         self.connects.fetch_add(1, Ordering::Relaxed);
         let refused = self
             .refusals
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         let (near, far) = tokio::io::duplex(64 << 10);
         async move {
             if refused.is_ok() {

@@ -144,8 +144,7 @@ impl Saver<'_> {
             let ahead = Some(before.end - before.start)
                 .filter(|run| *run >= SEQUENTIAL_BYTES && may_save_ahead);
             let reach = (before.end + ahead.unwrap_or(0).min(REGION_BYTES)).min(shadow.end);
-            let hot = Some((self.hot_until)(bytes.start))
-                .filter(|_| !mutant!("cold-hole-is-saved-ahead"));
+            let hot = (!mutant!("cold-hole-is-saved-ahead")).then(|| (self.hot_until)(bytes.start));
             let reach = reach.min(hot.unwrap_or(u64::MAX));
             (before.end < bytes.end).then(|| whole(before.end..bytes.end.max(reach)))
         };

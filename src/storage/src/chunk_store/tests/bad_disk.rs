@@ -218,7 +218,7 @@ impl Recorder for Alert {
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         match key.name() {
-            "ministry_storage_damaged_blocks_total" => Counter::from_arc(Arc::clone(&self.0)),
+            "ministry_storage_damaged_blocks_total" => Counter::from_arc(self.0.clone()),
             _ => Counter::noop(),
         }
     }
