@@ -55,7 +55,7 @@ def create(plural, name, **fields):
 
 
 def apply(text):
-    version, kind = (re.search(f"^{of}: (.*)", text, re.M)[1] for of in ("apiVersion", "kind"))
+    version, kind = (re.search(f"^{of}: (.*)", text, re.MULTILINE)[1] for of in ("apiVersion", "kind"))
     path = "/api/v1" if version == "v1" else f"/apis/{version}"
     of = next(of for of in api(path)["resources"] if of["kind"] == kind and "/" not in of["name"])
     return api(f"{path}{'/namespaces/ministry' * of['namespaced']}/{of['name']}", text)
