@@ -25,6 +25,7 @@ fn read_anew(cluster: &mut Cluster) -> Vec<u8> {
     let running = Vec::from_iter((0..7).filter(|node| cluster.runs(*node)));
     running.iter().for_each(|node| cluster.stop_node(*node));
     running.iter().for_each(|node| cluster.start_node(*node));
+    cluster.wait_until_serving();
     let copy = cluster.scratch().join("copy");
     let _absent_at_first = fs::remove_file(&copy);
     cluster.ctl(&["--timeout", "60s", "get", ":/file"]).arg(&copy).within(PATIENCE).ok();
