@@ -45,7 +45,7 @@ use ministry_types::leases::RecentChanges;
 use ministry_types::operations::Name;
 use ministry_types::{InodeId, SessionId, mutant};
 use ministry_wire::minister::{CacheState, Refusal};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -483,10 +483,12 @@ impl LeaseTable {
 
     /// Ends leases that a client has given up: on each inode, those up to a grant.
     pub fn release(&self, session: SessionId, leases: &[(InodeId, u64)]) {
+        let mut inner = self.inner.lock();
         for (inode, granted) in leases {
-            // Locked for each one, because there can be many.
             let is_released = |held: &Lease| held.granted <= *granted;
-            self.inner.lock().holders.remove_if(*inode, session, is_released);
+            inner.holders.remove_if(*inode, session, is_released);
+            // There can be many, and a plain unlock gives a waiting thread no turn.
+            MutexGuard::bump(&mut inner);
         }
     }
 
