@@ -51,6 +51,8 @@ fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
         cluster.mount_process(1).process().signal(libc::SIGCONT);
         // This waits for the kept data, and is not told of its loss.
         fs::set_permissions(&here, fs::metadata(&there).unwrap().permissions()).unwrap();
+        // A child process closes its copy, and ignores the result.
+        drop(writer.try_clone());
         let are_told =
             [open().sync_all(), open().sync_all(), writer.sync_all()].map(|of| of.is_err());
         let is_lost = fs::read(there).unwrap()[SIZE as usize..] == *b"newer";

@@ -177,7 +177,7 @@ impl FileHandle {
     /// Fails once if acknowledged writes of this client to the inode were lost since the file was
     /// opened. Local file systems report a failed write-back in the same way.
     pub(crate) fn check_losses(&self) -> Result<(), FsError> {
-        self.report_losses(&self.opened.losses_reported)
+        self.report_losses(&self.opened.losses_reported).inspect_err(|_| self.file().note_told())
     }
 
     /// As [`FileHandle::check_losses`], and also for earlier losses that no program was told of, as in Linux. So
@@ -185,14 +185,15 @@ impl FileHandle {
     pub(crate) fn check_losses_at_sync(&self) -> Result<(), FsError> {
         self.check_losses()?;
         let file = self.file();
-        match file.losses_told.load(Ordering::Acquire) < file.losses() {
-            true => Err(file.tell_losses()),
-            false => Ok(()),
+        if file.losses_told.load(Ordering::Acquire) >= file.losses() {
+            return Ok(());
         }
+        file.note_told();
+        Err(file.cause_of_loss())
     }
 
-    /// As [`FileHandle::check_losses`], but the next `fsync` fails too. A child process closes inherited descriptors
-    /// and ignores the result.
+    /// As [`FileHandle::check_losses`], but it counts as telling nobody, so the next `fsync` fails too. A child process
+    /// closes inherited descriptors and ignores the result.
     pub(crate) fn check_losses_at_close(&self) -> Result<(), FsError> {
         let reported = self.opened.losses_reported.load(Ordering::Acquire);
         self.opened.losses_at_close.fetch_max(reported, Ordering::AcqRel);
@@ -206,7 +207,8 @@ impl FileHandle {
         if refusals == 0 || seen.fetch_max(refusals, Ordering::AcqRel) >= refusals {
             return Ok(());
         }
-        Err(self.file().tell_losses())
+        self.file().note_told();
+        Err(self.file().cause_of_loss())
     }
 
     /// Makes a write, unless earlier ones are refused before it goes on. It may have waited behind them in an outage.
@@ -235,7 +237,7 @@ impl FileHandle {
         self.opened
             .refusals_seen
             .fetch_max(self.file().refusals.load(Ordering::Acquire), Ordering::AcqRel);
-        Err(self.file().tell_losses())
+        Err(self.file().cause_of_loss())
     }
 }
 
@@ -305,9 +307,13 @@ impl OpenFile {
         self.refusals.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Returns why writes were lost, for a call that fails because of it.
-    fn tell_losses(&self) -> FsError {
+    /// Notes that a program knows of the losses so far, because its write or sync fails.
+    fn note_told(&self) {
         self.losses_told.fetch_max(self.losses.load(Ordering::Acquire), Ordering::AcqRel);
+    }
+
+    /// Returns why writes were lost.
+    fn cause_of_loss(&self) -> FsError {
         self.lost_by.lock().unwrap_or(FsError::Damaged)
     }
 

@@ -182,6 +182,7 @@ impl Unlogged {
     }
 
     /// Returns whether a user has set the mode or the access time. A later write to the file replaces neither.
+    /// An access time of "now" counts as a read, which may be lost.
     pub fn sets_attributes(&self) -> bool {
         self.written.as_ref().is_some_and(|written| written.permissions.is_some())
             || self.atime.is_some_and(|atime| atime.shown != atime.since)
