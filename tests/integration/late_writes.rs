@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use ministry_tests::{Cluster, Plan};
+use ministry_tests::{Cluster, Plan, wait};
 
 /// The minister dies with an unlogged write. The second mount stands still until the first one has changed the file.
 pub fn lose_one(cluster: &mut Cluster) {
@@ -32,15 +34,13 @@ fn fsync_reports_a_lost_write_to_a_mount_that_returns_just_after_its_expiry() {
     lose_one(&mut Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() }));
 }
 
-#[test]
-fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
+/// Makes mount 1 lose data that it has kept. Returns the path there, and the writer, which has not been told.
+fn lose_kept_data(cluster: &mut Cluster) -> (PathBuf, File) {
     const SIZE: u64 = 200_000;
-    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
-    let has_lost = (0..5).any(|round| {
+    let lost = (0..20).find_map(|round| {
         let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("kept-{round}")));
         fs::write(&there, vec![0; SIZE as usize]).unwrap();
-        let open = || File::options().write(true).open(&here).unwrap();
-        let writer = open();
+        let writer = open(&here);
         for offset in 0..20 {
             writer.write_all_at(b".", offset).and_then(|()| writer.sync_all()).unwrap();
         }
@@ -53,11 +53,46 @@ fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
         fs::set_permissions(&here, fs::metadata(&there).unwrap().permissions()).unwrap();
         // A child process closes its copy, and ignores the result.
         drop(writer.try_clone());
-        let are_told =
-            [open().sync_all(), open().sync_all(), writer.sync_all()].map(|of| of.is_err());
-        let is_lost = fs::read(there).unwrap()[SIZE as usize..] == *b"newer";
-        assert_eq!(are_told, [is_lost, false, is_lost]);
-        is_lost
+        if fs::read(there).unwrap()[SIZE as usize..] == *b"newer" {
+            return Some((here, writer));
+        }
+        open(&here).sync_all().and_then(|()| writer.sync_all()).unwrap();
+        None
     });
-    assert!(has_lost, "the data was always sent in time");
+    lost.expect("the data was always sent in time")
+}
+
+fn open(path: &Path) -> File {
+    File::options().write(true).open(path).unwrap()
+}
+
+#[test]
+fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let (path, writer) = lose_kept_data(&mut cluster);
+    let syncs = [open(&path).sync_all(), open(&path).sync_all(), writer.sync_all()];
+    assert_eq!(syncs.map(|of| of.is_err()), [true, false, true]);
+}
+
+#[test]
+fn the_write_after_lost_data_fails_once_although_a_child_has_closed_the_file() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let (_, writer) = lose_kept_data(&mut cluster);
+    assert_eq!([0, 1].map(|offset| writer.write_at(b"x", offset).is_err()), [true, false]);
+}
+
+#[test]
+fn an_upgrade_of_the_mount_keeps_the_errors_of_each_open_file() {
+    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let (path, writer) = lose_kept_data(&mut cluster);
+    let later = open(&path);
+    wait::until_true(Duration::from_secs(60), "the lost data is saved", || {
+        let upgrade = cluster.plain_ctl().args(["mount", "--upgrade"]).arg(cluster.mount(1)).run();
+        assert!(upgrade.status.success() || upgrade.err.contains("cannot save yet"), "{upgrade}");
+        upgrade.status.success()
+    });
+    assert_eq!([0, 1].map(|_| later.sync_all().is_err()), [true, false]);
+    later.write_all_at(b"x", 0).unwrap();
+    assert_eq!([0, 1].map(|offset| writer.write_at(b"x", offset).is_err()), [true, false]);
+    assert_eq!([0, 1].map(|_| writer.sync_all().is_err()), [true, false]);
 }

@@ -39,8 +39,9 @@ impl FileHandle {
     pub fn carried_flags(&self) -> u8 {
         let OpenFlags { read, write, execute, append, no_access_time, .. } = self.flags;
         let is_unnamed = self.file().is_unnamed.load(Ordering::Acquire);
+        let (is_append_only, is_refused) = (self.is_append_only(), self.has_unreported_refusals());
         let bits =
-            [read, write, execute, append, no_access_time, self.is_append_only(), is_unnamed];
+            [read, write, execute, append, no_access_time, is_append_only, is_unnamed, is_refused];
         bits.into_iter().rfold(0, |all, bit| all << 1 | u8::from(bit))
     }
 
@@ -135,7 +136,7 @@ impl Client {
         &self,
         CarriedFile { inode, caller, flags, locks }: CarriedFile,
     ) -> Result<FileHandle, FsError> {
-        let [read, write, execute, append, no_access_time, is_append_only, is_unnamed] =
+        let [read, write, execute, append, no_access_time, is_append_only, is_unnamed, is_refused] =
             std::array::from_fn(|at| flags >> at & 1 == 1);
         let (sessions, flags) = (
             &self.core.sessions,
@@ -150,6 +151,9 @@ impl Client {
             flags,
         };
         file.file().is_unnamed.fetch_or(is_unnamed, Ordering::AcqRel);
+        if is_refused {
+            file.inherit_refusal();
+        }
         for owner in locks {
             let ministry = sessions.ministries.owner(inode).unwrap_or(MinistryId::ROOT);
             sessions.files.locks.adopt(ministry, (inode, owner), file.id());

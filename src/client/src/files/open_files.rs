@@ -56,6 +56,9 @@ const WRITES_PER_PAUSE: u32 = 64;
 const KEPT_PER_RECALL: u32 = 128;
 /// Maximum number of pending confirmations. The minister repeats its query for the others.
 const CONFIRMATIONS_MAX: usize = 1 << 14;
+/// The counts of a file's losses begin with one that stands for those of earlier processes. It precedes each open, so
+/// only an open file that [inherits](FileHandle::inherit_loss) it reports it.
+const INHERITED: u64 = 1;
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -177,7 +180,12 @@ impl FileHandle {
     /// Fails once if acknowledged writes of this client to the inode were lost since the file was
     /// opened. Local file systems report a failed write-back in the same way.
     pub(crate) fn check_losses(&self) -> Result<(), FsError> {
-        self.report_losses(&self.opened.losses_reported).inspect_err(|_| self.file().note_told())
+        self.report_losses(&self.opened.losses_reported).inspect_err(|_| {
+            // The program knows now, and may write its data again.
+            let refusals = self.file().refusals.load(Ordering::Acquire);
+            self.opened.refusals_seen.fetch_max(refusals, Ordering::AcqRel);
+            self.file().note_told();
+        })
     }
 
     /// As [`FileHandle::check_losses`], and also for earlier losses that no program was told of, as in Linux. So
@@ -192,8 +200,8 @@ impl FileHandle {
         Err(file.cause_of_loss())
     }
 
-    /// As [`FileHandle::check_losses`], but it counts as telling nobody, so the next `fsync` fails too. A child process
-    /// closes inherited descriptors and ignores the result.
+    /// As [`FileHandle::check_losses`], but it counts as telling nobody, so the next `fsync` or write fails too. A child
+    /// process closes inherited descriptors and ignores the result.
     pub(crate) fn check_losses_at_close(&self) -> Result<(), FsError> {
         let reported = self.opened.losses_reported.load(Ordering::Acquire);
         self.opened.losses_at_close.fetch_max(reported, Ordering::AcqRel);
@@ -204,7 +212,8 @@ impl FileHandle {
     pub(crate) fn check_losses_at_write(&self) -> Result<(), FsError> {
         let (refusals, seen) =
             (self.file().refusals.load(Ordering::Acquire), &self.opened.refusals_seen);
-        if refusals == 0 || seen.fetch_max(refusals, Ordering::AcqRel) >= refusals {
+        if !self.has_unreported_refusals() || seen.fetch_max(refusals, Ordering::AcqRel) >= refusals
+        {
             return Ok(());
         }
         self.file().note_told();
@@ -228,15 +237,28 @@ impl FileHandle {
         self.opened.losses_reported.load(Ordering::Acquire) < self.file().losses()
     }
 
+    /// Returns whether [`FileHandle::check_losses_at_write`] would fail.
+    pub(crate) fn has_unreported_refusals(&self) -> bool {
+        self.opened.refusals_seen.load(Ordering::Acquire)
+            < self.file().refusals.load(Ordering::Acquire)
+    }
+
+    /// Makes the next `fsync` and `close` of this open file fail, for a loss that an earlier process has not reported to it.
+    #[doc(hidden)]
+    pub fn inherit_loss(&self) {
+        self.opened.losses_reported.store(INHERITED - 1, Ordering::Release);
+    }
+
+    /// As [`FileHandle::inherit_loss`], for the next write.
+    pub(crate) fn inherit_refusal(&self) {
+        self.opened.refusals_seen.store(INHERITED - 1, Ordering::Release);
+    }
+
     fn report_losses(&self, reported: &AtomicU64) -> Result<(), FsError> {
         let losses = self.file().losses();
         if reported.fetch_max(losses, Ordering::AcqRel) >= losses {
             return Ok(());
         }
-        // The program knows now, and may write its data again.
-        self.opened
-            .refusals_seen
-            .fetch_max(self.file().refusals.load(Ordering::Acquire), Ordering::AcqRel);
         Err(self.file().cause_of_loss())
     }
 }
@@ -493,9 +515,9 @@ impl OpenTable {
                 verifiers: Arc::default(),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
-                losses: AtomicU64::new(0),
-                losses_told: AtomicU64::new(0),
-                refusals: AtomicU64::new(0),
+                losses: AtomicU64::new(INHERITED),
+                losses_told: AtomicU64::new(INHERITED),
+                refusals: AtomicU64::new(INHERITED),
                 lost_by: Mutex::default(),
                 recent: Mutex::default(),
                 began: Mutex::default(),

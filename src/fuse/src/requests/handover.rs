@@ -241,6 +241,8 @@ impl Adapter {
 
     fn restore_file(&self, number: Number, file: FileHandle, kind: HandleKind, state: FileState) {
         if state.has_loss {
+            // The first sync takes the mark of the inode, and that may be the sync of another program.
+            file.inherit_loss();
             self.shared.lose(file.inode(), true);
         }
         self.client.share_locks(&file);
