@@ -34,13 +34,13 @@ fn fsync_reports_a_lost_write_to_a_mount_that_returns_just_after_its_expiry() {
     lose_one(&mut Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() }));
 }
 
-/// Makes mount 1 lose data that it has kept. Returns the path there, and the writer, which has not been told.
-fn lose_kept_data(cluster: &mut Cluster) -> (PathBuf, File) {
+/// Makes mount 1 lose data that it has kept. Returns the path there, a writer and a reader, which have not been told.
+fn lose_kept_data(cluster: &mut Cluster) -> (PathBuf, File, File) {
     const SIZE: u64 = 200_000;
     let lost = (0..20).find_map(|round| {
         let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("kept-{round}")));
         fs::write(&there, vec![0; SIZE as usize]).unwrap();
-        let writer = open(&here);
+        let (writer, reader) = (open(&here), File::open(&here).unwrap());
         for offset in 0..20 {
             writer.write_all_at(b".", offset).and_then(|()| writer.sync_all()).unwrap();
         }
@@ -54,7 +54,7 @@ fn lose_kept_data(cluster: &mut Cluster) -> (PathBuf, File) {
         // A child process closes its copy, and ignores the result.
         drop(writer.try_clone());
         if fs::read(there).unwrap()[SIZE as usize..] == *b"newer" {
-            return Some((here, writer));
+            return Some((here, writer, reader));
         }
         open(&here).sync_all().and_then(|()| writer.sync_all()).unwrap();
         None
@@ -69,7 +69,7 @@ fn open(path: &Path) -> File {
 #[test]
 fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
-    let (path, writer) = lose_kept_data(&mut cluster);
+    let (path, writer, _reader) = lose_kept_data(&mut cluster);
     let syncs = [open(&path).sync_all(), open(&path).sync_all(), writer.sync_all()];
     assert_eq!(syncs.map(|of| of.is_err()), [true, false, true]);
 }
@@ -77,22 +77,28 @@ fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
 #[test]
 fn the_write_after_lost_data_fails_once_although_a_child_has_closed_the_file() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
-    let (_, writer) = lose_kept_data(&mut cluster);
+    let (_, writer, _reader) = lose_kept_data(&mut cluster);
     assert_eq!([0, 1].map(|offset| writer.write_at(b"x", offset).is_err()), [true, false]);
 }
 
 #[test]
 fn an_upgrade_of_the_mount_keeps_the_errors_of_each_open_file() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
-    let (path, writer) = lose_kept_data(&mut cluster);
+    let (path, writer, reader) = lose_kept_data(&mut cluster);
     let later = open(&path);
-    wait::until_true(Duration::from_secs(60), "the lost data is saved", || {
-        let upgrade = cluster.plain_ctl().args(["mount", "--upgrade"]).arg(cluster.mount(1)).run();
-        assert!(upgrade.status.success() || upgrade.err.contains("cannot save yet"), "{upgrade}");
-        upgrade.status.success()
-    });
+    let upgrade = || {
+        wait::until_true(Duration::from_secs(60), "the lost data is saved", || {
+            let end = cluster.plain_ctl().args(["mount", "--upgrade"]).arg(cluster.mount(1)).run();
+            assert!(end.status.success() || end.err.contains("cannot save yet"), "{end}");
+            end.status.success()
+        });
+    };
+    upgrade();
     assert_eq!([0, 1].map(|_| later.sync_all().is_err()), [true, false]);
     later.write_all_at(b"x", 0).unwrap();
     assert_eq!([0, 1].map(|offset| writer.write_at(b"x", offset).is_err()), [true, false]);
     assert_eq!([0, 1].map(|_| writer.sync_all().is_err()), [true, false]);
+    upgrade();
+    writer.sync_all().unwrap();
+    assert_eq!([0, 1].map(|_| reader.sync_all().is_err()), [true, false]);
 }

@@ -241,9 +241,11 @@ impl Adapter {
 
     fn restore_file(&self, number: Number, file: FileHandle, kind: HandleKind, state: FileState) {
         if state.has_loss {
-            // The first sync takes the mark of the inode, and that may be the sync of another program.
             file.inherit_loss();
-            self.shared.lose(file.inode(), true);
+            // For the first sync of any program. A reader may never sync, and would cause this error after each upgrade.
+            if file.flags().write {
+                self.shared.lose(file.inode(), true);
+            }
         }
         self.client.share_locks(&file);
         self.pages.open(file.inode(), file.flags(), (0, None));
