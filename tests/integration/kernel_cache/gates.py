@@ -17,6 +17,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from pathlib import Path
+from timeit import timeit
 from urllib.request import urlopen
 
 A, B = Path(sys.argv[1]), Path(sys.argv[2])
@@ -299,19 +300,20 @@ def call_if_stalled(name, caller, call):
     for _ in range(3):
         (here / "log").stat()
     writer = os.open(Path(os.environ["THIRD"]) / name / "inner/slow", os.O_WRONLY | os.O_APPEND)
-    for _ in range(9):
-        os.write(writer, b"more")
-    process = int(os.environ["THIRD_WORKER"])
+    times = [timeit(lambda: os.write(writer, b"more"), number=1) for _ in range(9)]
+    process, slow = int(os.environ["THIRD_WORKER"]), []
     os.kill(process, signal.SIGSTOP)
     with ThreadPoolExecutor() as pool:
         try:
-            for slow in [(here / "inner/slow").unlink, lambda: (here / "renamed").rename(here / "inner/moved")]:
-                last = pool.submit(slow)
+            for one in [(here / "inner/slow").unlink, lambda: (here / "renamed").rename(here / "inner/moved")]:
+                slow.append(pool.submit(one))
                 time.sleep(0.1)
             (there / "log").rename(there / "rotated")
             (there / "log").touch()
             time.sleep(0.3)
-            called = [] if last.done() else [caller.submit(call, here)]
+            called = [] if slow[-1].done() else [caller.submit(call, here)]
+            if not called:
+                print(f"{name}: no stall: {slow}, after writes of {times} s by {process}", file=sys.stderr)
             wait(called, 1)
         finally:
             os.kill(process, signal.SIGCONT)
