@@ -84,14 +84,14 @@ impl Process {
     /// Returns the id of the process that does the work: for a mount, that of its newest worker.
     pub fn id(&self) -> u32 {
         let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
-        let worker = |parent: &u32| {
+        let is_mount = |id: &u32| read(format!("/proc/{id}/comm")) == "ministryctl\n";
+        let child = |parent: &u32| {
             let children = read(format!("/proc/{parent}/task/{parent}/children"));
-            children
-                .split(' ')
-                .flat_map(str::parse)
-                .rfind(|id| read(format!("/proc/{id}/comm")) == "ministryctl\n")
+            children.split(' ').flat_map(str::parse).rfind(is_mount)
         };
-        std::iter::successors(Some(self.top_id()), worker).last().expect("it has a first one")
+        // The holder and the worker. A child of the worker has their name too, until it runs its own program.
+        let mount = std::iter::successors(Some(self.top_id()), child).filter(is_mount).take(2);
+        mount.last().unwrap_or(self.top_id())
     }
 
     /// Returns the path of the log.
