@@ -267,7 +267,7 @@ kinds! {
         leased: false, in_copy: false, migrates: true, dies: false, versioned: false,
         travels: Travels::Selected, handover: Handover::Ignored, watched: Watched::No,
     };
-    /// The allocated bytes of a closed orphan that the trash has kept; 0 if only snapshots have.
+    /// The allocated bytes of a closed orphan when the trash kept it; 0 if only snapshots did. Only earlier releases read the number.
     Retained = 0x82, retained(inode: InodeId), Inode {
         leased: false, in_copy: false, migrates: true, dies: true, versioned: false,
         travels: Travels::Back, handover: Handover::Ignored, watched: Watched::No,

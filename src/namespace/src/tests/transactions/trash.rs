@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use ministry_types::FileKind::{Directory, Regular};
 use ministry_types::format::FeatureLevel;
-use ministry_types::operations::{ChangeResult, Operation, Outcome, RenameMode};
+use ministry_types::kv::{Batch, KvRead};
+use ministry_types::operations::{ChangeResult, Operation, Outcome, RenameMode, SetAttributes};
 use ministry_types::transactions::DetachedEntry;
 use ministry_types::trash::{TrashChange, TrashPolicy, TrashQuery, Trashed};
 use ministry_types::volumes::{VolumeId, VolumeSetting};
@@ -300,4 +301,30 @@ fn a_purge_after_the_expiry_of_the_backlink_queues_no_orphan_again() {
     assert_eq!(cluster.run(Operation::Trash(TrashChange::Purge(id))), DONE);
     let World { rules, kv, .. } = cluster.of(file);
     assert_eq!(rules.orphan_queue(kv).unwrap(), 0..1);
+}
+
+#[test]
+fn the_trash_counts_a_write_that_is_logged_after_its_file_was_closed() {
+    const END: u64 = 1 << 20;
+    let mut cluster = with_trash();
+    let [inode, other] = ["file", "other"].map(|name| cluster.make(ROOT, name, Regular));
+    let set = SetAttributes { size: Some(END), ..Default::default() };
+    cluster.run(Operation::SetAttributes { inode, set }).unwrap();
+    cluster.run(unlink(ROOT, "file")).unwrap();
+    cluster.close(inode);
+    let truncate_sequence = cluster.of(inode).stat(inode).layout.truncate_sequence();
+    let (offset, end, allocated, turn) = (0, END, vec![(0, END)], 0);
+    let report = Operation::ReportWrite { inode, truncate_sequence, offset, end, allocated, turn };
+    cluster.run(report).unwrap();
+
+    let (World { rules, kv, .. }, mut scan) = (cluster.of(inode), TrashScan::default());
+    assert!(rules.is_retained(kv, inode).unwrap());
+    rules.scan_trash(kv, &mut scan, Timestamp(0)).unwrap();
+    assert_eq!([scan.bytes, scan.take_shares()[&VolumeId::ROOT].bytes], [END; 2]);
+    let starts_a_scan = |inode| {
+        let (key, mut batch) = (rules.keys.inode(inode), Batch::default());
+        batch.put(key.clone(), kv.get(&key).unwrap().unwrap());
+        rules.changes(kv, &batch).changes_trash()
+    };
+    assert_eq!([inode, other].map(starts_a_scan), [true, false]);
 }

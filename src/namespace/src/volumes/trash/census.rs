@@ -125,9 +125,17 @@ impl ChangeSet<'_> {
 }
 
 impl Records<'_> {
+    /// Returns the space that the trash keeps for a retained inode. Its record `Retained` lacks the writes that were logged later.
+    pub(super) fn allocated_in_trash(&self, inode: InodeId) -> Result<u64, KvError> {
+        if !self.is_in_trash(inode)? {
+            return Ok(0);
+        }
+        Ok(self.inode_here(inode)?.map_or(0, |of| of.attributes.allocated_bytes))
+    }
+
     /// Each file takes room in the ministry, however small it is.
     fn bytes_in_trash(&self, inode: InodeId) -> Result<u64, KvError> {
-        Ok(self.read(&self.keys.retained(inode))?.unwrap_or(0).max(BLOCK_BYTES as u64))
+        Ok(self.allocated_in_trash(inode)?.max(BLOCK_BYTES as u64))
     }
 
     /// A directory is the way to other names. A file that has a name or is open would keep its space.

@@ -13,7 +13,7 @@ use ministry_types::{FileKind, InodeId, Timestamp};
 use super::census::Census;
 use super::{RestoredRecord, later};
 use crate::state::keys::{Keys, Kind};
-use crate::state::records::{Ruled, Work, read_number, read_value};
+use crate::state::records::{InodeRecord, Ruled, Work, read_number, read_value};
 use crate::{ChangeSet, Namespace};
 
 /// Records that one step of a scan reads, and the expired ones that it collects.
@@ -84,9 +84,17 @@ fn expiry_of(kind: Kind, key: &[u8], value: &[u8]) -> Result<Option<Timestamp>, 
 }
 
 impl ChangeSet<'_> {
-    /// Returns whether these writes change the trash.
+    /// Returns whether these writes change the trash, or a file in it.
     pub fn changes_trash(&self) -> bool {
         self.written.iter().any(|of| of.kind.is_trash())
+            || self.of_kinds(&[Kind::Inode]).any(|of| {
+                // Most inodes have a name, which spares the reading.
+                let record =
+                    of.value.and_then(|value| read_value::<InodeRecord>(of.key, value).ok());
+                record.is_some_and(|of| {
+                    of.is_orphan() && self.before.is_retained(of.attributes.inode).unwrap_or(true)
+                })
+            })
     }
 }
 
@@ -155,7 +163,8 @@ impl Namespace {
                     }
                 }
                 None if kind == Kind::Retained => {
-                    scan.bytes = scan.bytes.saturating_add(read_value(key, value)?)
+                    let bytes = self.records(state).allocated_in_trash(subject)?;
+                    scan.bytes = scan.bytes.saturating_add(bytes);
                 }
                 None => {}
             }
