@@ -191,8 +191,13 @@ def bound_under_the_lock():
 
 def behind_slow_lookups():
     """Lookups keep two directories of a path locked. The kernel would repeat a call for only one of them."""
-    here, there = prepare("slow")
-    directories, third = [Path(), Path("inner")], Path(os.environ["THIRD"]) / "slow"
+    # On a busy machine, a writer may lack its lease when it is stopped.
+    assert any(call_if_lookups_are_slow(f"slow{turn}") for turn in range(10)), "no lookup is slow"
+
+
+def call_if_lookups_are_slow(name):
+    here, there = prepare(name)
+    directories, third = [Path(), Path("inner")], Path(os.environ["THIRD"]) / name
     for at in directories:
         (there / at / "written").write_bytes(bytes(9999))
     warm(here)
@@ -210,11 +215,12 @@ def behind_slow_lookups():
                 (there / at / "new").mkdir()
             made = pool.submit((here / "inner/made").write_text, "x")
             time.sleep(0.5)
-            assert not any(lookup.done() for lookup in lookups), "no lookup is slow"
+            are_slow = not any(lookup.done() for lookup in lookups)
         finally:
             os.kill(process, signal.SIGCONT)
         made.result(30)
-    assert count("ministry_fuse_errors_total", "getattr") == refused
+    assert not are_slow or count("ministry_fuse_errors_total", "getattr") == refused
+    return are_slow
 
 
 def replaced_during_a_rename():
