@@ -38,6 +38,7 @@ mod interfaces;
 mod legacy;
 mod local_files;
 mod logs;
+mod old_programs;
 mod release;
 mod rolling;
 mod rotation_of_releases;

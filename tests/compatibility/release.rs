@@ -26,7 +26,7 @@ pub struct Release {
 }
 
 impl Release {
-    fn named(name: &str) -> Release {
+    pub fn named(name: &str) -> Release {
         Release { folder: ministry_tests::root().join("tests/compatibility").join(name) }
     }
 

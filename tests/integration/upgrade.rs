@@ -1,11 +1,13 @@
 //! What the programs of one release do for an upgrade. The simulation has the next release.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_storage::Marker;
 use ministry_tests::Cluster;
 use ministry_tests::cluster::Plan;
-use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
+use ministry_transport::{Dialer, Identity, Revocations, Role, Security, Service, TcpConnector};
+use ministry_types::format::{FEATURE_LEVEL, FeatureLevel, WIRE_VERSION_MIN};
 use serde_json::Value;
 
 #[test]
@@ -31,10 +33,34 @@ fn levels_are_shown_and_a_finalized_folder_refuses_an_older_program() {
     let data = cluster.data(2);
     Marker::raise_level(&data, FeatureLevel::TRIAL).unwrap();
     for (cap, reason) in
-        [("", "cannot be rolled back"), ("99", "cannot be rolled back"), ("1", "at least 2")]
+        [("", "cannot be rolled back"), ("99", "cannot be rolled back"), ("3", "at least 4")]
     {
         let run = cluster.ministryd(&["run", "--data"]).arg(&data).env("MINISTRY_MAX_LEVEL", cap);
         let ended = run.within(Duration::from_secs(20)).fails();
         assert!(ended.err.contains(reason), "{ended}");
     }
+}
+
+#[tokio::test]
+async fn a_program_before_the_last_release_is_refused_and_named_until_it_is_upgraded() {
+    let cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
+    let identity = Identity::load(&cluster.top().join("admin"), Role::Operator).unwrap();
+    let named = format!("{} at 127.0.0.1", identity.peer().subject);
+    let connect = async |wire_version| {
+        let security = Security::tls(identity.clone()).unwrap().with_wire_version_max(wire_version);
+        let dialer =
+            Dialer::new(Arc::new(TcpConnector), Arc::new(security), Revocations::default());
+        dialer
+            .connect(cluster.ports().node(1).parse().unwrap(), None, Service::Client)
+            .await
+            .map(drop)
+    };
+    let refused = connect(WIRE_VERSION_MIN - 1).await.unwrap_err();
+    assert!(!refused.may_pass() && refused.to_string().contains("upgrade"), "{refused}");
+    let found = cluster.ctl(&["doctor"]).ok();
+    assert!(found.contains(&named) && found.contains("Install the release"), "{found}");
+    assert!(cluster.log_of(1).contains(&format!("upgrade {named}")));
+
+    connect(WIRE_VERSION_MIN).await.unwrap();
+    assert!(!cluster.ctl(&["doctor"]).ok().contains(&named));
 }

@@ -230,7 +230,7 @@ impl World {
                 newest_map: 0,
                 incarnation: None,
                 founded: false,
-                marker: Arc::new(Mutex::new(FeatureLevel::BASELINE)),
+                marker: Arc::new(Mutex::new(FeatureLevel::SERVED_MIN)),
             });
         }
         world

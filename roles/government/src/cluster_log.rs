@@ -110,7 +110,7 @@ impl ClusterLog {
     /// Returns whether the cluster is founded and has a feature level that serves. Until then,
     /// the president gives no other orders.
     pub fn is_at_level(&self) -> bool {
-        self.government().level() >= FeatureLevel::BASELINE
+        self.government().level() >= FeatureLevel::SERVED_MIN
     }
 
     /// Waits a moment for that, and for the registration of this node. A new or upgraded cluster has

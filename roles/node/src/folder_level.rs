@@ -16,14 +16,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Raises the level in the marker of the data folder. Blocks until that is durable.
 pub type RaiseMarker = Arc<dyn Fn(FeatureLevel) -> io::Result<()> + Send + Sync>;
 
-/// The level that the data folder is known to demand.
+/// The level that the data folder is known to demand. It is the lowest level until the first write.
+#[derive(Default)]
 pub struct FolderLevel(Mutex<FeatureLevel>);
-
-impl Default for FolderLevel {
-    fn default() -> FolderLevel {
-        FolderLevel(Mutex::new(FeatureLevel::BASELINE))
-    }
-}
 
 impl FolderLevel {
     pub fn get(&self) -> FeatureLevel {

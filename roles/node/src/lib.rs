@@ -29,6 +29,7 @@ pub mod legacy;
 mod network;
 pub mod node;
 mod node_calls;
+mod outdated;
 mod registration;
 pub mod registry;
 mod replicas;

@@ -75,6 +75,9 @@ pub struct RunArgs {
     /// Settings file [default: ministryd.toml in the data folder].
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Upgrade the data folder of an old release at once, although no majority of the nodes runs this one.
+    #[arg(long)]
+    pub upgrade_alone: bool,
     /// Settings that override the file.
     #[command(flatten)]
     pub settings: SettingFlags,

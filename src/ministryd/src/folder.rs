@@ -153,6 +153,7 @@ impl DataFolder {
         } else {
             legacy::convert(path)?;
             Marker::upgrade(path).map_err(Failure::folder)?;
+            Marker::raise_level(path, FeatureLevel::SERVED_MIN).map_err(Failure::folder)?;
         }
         Ok(DataFolder { path: path.to_owned(), identity, node, _lock: lock })
     }
@@ -250,17 +251,21 @@ impl DataFolder {
 
     /// Returns the nodes known at the last run, if any. The cluster map in the log has them too.
     pub fn addresses(&self) -> Vec<Address> {
-        let read = fs::File::open(self.path.join(ADDRESSES_FILE)).and_then(small_file::text);
-        let text = read.unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(%error, "the file 'addresses' is ignored");
-            }
-            String::new()
-        });
-        let warn =
-            |error: &String| tracing::warn!(error, "a line of the file 'addresses' is ignored");
-        parse_list(&text).filter_map(|line| line.inspect_err(warn).ok()).collect()
+        read_addresses(&self.path)
     }
+}
+
+/// Returns the addresses of the other nodes that a data folder has.
+pub fn read_addresses(folder: &Path) -> Vec<Address> {
+    let read = fs::File::open(folder.join(ADDRESSES_FILE)).and_then(small_file::text);
+    let text = read.unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(%error, "the file 'addresses' is ignored");
+        }
+        String::new()
+    });
+    let warn = |error: &String| tracing::warn!(error, "a line of the file 'addresses' is ignored");
+    parse_list(&text).filter_map(|line| line.inspect_err(warn).ok()).collect()
 }
 
 /// Returns the renames that replace the identity and set its stores aside, in order.
@@ -452,7 +457,7 @@ mod tests {
         let identity = identity(&folder, authority);
         let settings = NodeSettings::default();
         folder
-            .finish(&identity, &settings, &[([10, 0, 0, 1], 7400).into()], FeatureLevel::BASELINE)
+            .finish(&identity, &settings, &[([10, 0, 0, 1], 7400).into()], FeatureLevel::SERVED_MIN)
             .unwrap();
     }
 

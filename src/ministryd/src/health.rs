@@ -9,6 +9,11 @@ pub fn starting(node: NodeId) -> Health {
     not_running(node, "the node is starting")
 }
 
+/// Returns the health of a node that waits for the upgrade of other nodes.
+pub fn waiting(node: NodeId) -> Health {
+    not_running(node, crate::full_stop::REASON)
+}
+
 /// Returns the health of a node that is shutting down after a signal.
 pub fn stopping(node: NodeId) -> Health {
     not_running(node, "the node is stopping")

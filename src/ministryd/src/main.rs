@@ -16,6 +16,7 @@ mod damage;
 mod failure;
 mod file_tree;
 mod folder;
+mod full_stop;
 mod generate;
 mod health;
 mod join;
@@ -74,7 +75,8 @@ fn act(command: Command) -> Result<(), Failure> {
             if !args.run {
                 return Ok(());
             }
-            run(RunArgs { data: args.data, config: None, settings: SettingFlags::default() })
+            let settings = SettingFlags::default();
+            run(RunArgs { data: args.data, config: None, upgrade_alone: false, settings })
         }
     }
 }
@@ -82,7 +84,7 @@ fn act(command: Command) -> Result<(), Failure> {
 fn run(args: RunArgs) -> Result<(), Failure> {
     ministry_telemetry::allocator::limit_unused_memory()?;
     let runtime = process::runtime().thread_name("ministryd").build()?;
-    let mut node = Box::pin(run::run(&args.data, args.config.as_deref(), &args.settings));
+    let mut node = Box::pin(run::run(&args));
     let result = runtime.block_on(panics::until_panic(&mut node)).unwrap_or_else(|panic| {
         // The state in memory may be half changed.
         tracing::error!(panic, "internal error: exiting without flushing");

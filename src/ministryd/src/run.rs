@@ -35,10 +35,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{interval, timeout};
 
-use crate::cli::SettingFlags;
+use crate::cli::RunArgs;
 use crate::cpu::ProcessCpu;
 use crate::failure::Failure;
 use crate::folder::{DataFolder, write_addresses};
+use crate::full_stop::Wait;
 use crate::pages::Pages;
 use crate::service_manager::ServiceManager;
 use crate::spare::Spare;
@@ -61,23 +62,52 @@ impl Clock for WallClock {
     }
 }
 
+/// A data folder at the start of its node.
+enum Opening {
+    Waits(Wait),
+    Done(DataFolder),
+}
+
 /// Runs the node of a data folder.
-pub async fn run(data: &Path, config: Option<&Path>, flags: &SettingFlags) -> Result<(), Failure> {
-    let settings = settings::load(data, config, flags)?;
+pub async fn run(args: &RunArgs) -> Result<(), Failure> {
+    let data = args.data.as_path();
+    let settings = settings::load(data, args.config.as_deref(), &args.settings)?;
     let target = settings.log_file.clone().map_or(LogTarget::Stderr, LogTarget::File);
     logging::init(&target, &settings.log, settings.log_format == LogFormat::Json)
         .map_err(Failure::usage)?;
-    let folder = Arc::new(DataFolder::open(data)?);
+    let opening = match Wait::of(data, &settings)?.filter(|_| !args.upgrade_alone) {
+        Some(wait) => Opening::Waits(wait),
+        None => Opening::Done(DataFolder::open(data)?),
+    };
     let mut signals = Signals::new()?;
     raise_file_limit();
 
-    let health = Arc::new(Mutex::new(health::starting(folder.node)));
+    let health = Arc::new(Mutex::new(match &opening {
+        Opening::Waits(wait) => health::waiting(wait.node),
+        Opening::Done(folder) => health::starting(folder.node),
+    }));
     let mut tasks = JoinSet::new();
     let (stop_pages, pages_stopped) = tokio::sync::oneshot::channel::<()>();
     let pages = Pages::new(&settings);
     serve_pages(&settings, &health, &pages, pages_stopped, &mut tasks).await?;
 
-    let (folder, (node, renewal)) = start_or_rejoin(folder, &settings).await?;
+    let mut until_started = JoinSet::new();
+    let folder = match opening {
+        Opening::Done(folder) => folder,
+        Opening::Waits(wait) => {
+            // `systemctl start` must return, so that the operator can go on to the next node.
+            until_started.spawn(ServiceManager::keep_alive());
+            let starting = health::starting(wait.node);
+            tokio::select! {
+                () = signals.wait() => return Ok(()),
+                ended = wait.run(&settings) => ended?,
+            }
+            *health.lock() = starting;
+            DataFolder::open(data)?
+        }
+    };
+    let (folder, (node, renewal)) = start_or_rejoin(Arc::new(folder), &settings).await?;
+    drop(until_started);
     tasks.spawn(Spare::of(data).hold_when_possible());
     // The node starts once.
     let _ = pages.node.set(node.view());
@@ -178,13 +208,8 @@ async fn start_or_rejoin(
     Ok((folder, node))
 }
 
-/// Opens the stores and starts the node.
-async fn start(
-    folder: &Arc<DataFolder>,
-    settings: &NodeSettings,
-) -> Result<(Node, Renewal), Failure> {
-    let fatal = Fatal::new();
-    let address = settings.address().map_err(Failure::usage)?;
+/// Binds the port of the node.
+pub async fn listen(settings: &NodeSettings) -> Result<TcpAccept, Failure> {
     let listen = resolve::local(&TcpConnector, &settings.listen).await?;
     if listen.ip().is_loopback()
         && settings.listen.host_name().is_some_and(|name| name != "localhost")
@@ -199,6 +224,17 @@ async fn start(
             settings.listen
         )
     })?;
+    Ok(listener)
+}
+
+/// Opens the stores and starts the node.
+async fn start(
+    folder: &Arc<DataFolder>,
+    settings: &NodeSettings,
+) -> Result<(Node, Renewal), Failure> {
+    let fatal = Fatal::new();
+    let address = settings.address().map_err(Failure::usage)?;
+    let listener = listen(settings).await?;
     let sizing = sizing(settings, &folder.path);
     let stores = {
         let (folder, fatal) = (Arc::clone(folder), fatal.clone());

@@ -25,6 +25,15 @@ impl ServiceManager {
         ServiceManager { watchdog: sd_notify::watchdog_enabled(), last_message: Instant::now() }
     }
 
+    /// Reports that the node has started, and resets the watchdog until the future is dropped.
+    pub async fn keep_alive() {
+        let mut manager = ServiceManager::report_ready().await;
+        while let Some(timeout) = manager.watchdog {
+            tokio::time::sleep(timeout / MESSAGES_PER_TIMEOUT).await;
+            manager.report_alive().await;
+        }
+    }
+
     /// Resets the watchdog if that is due.
     pub async fn report_alive(&mut self) {
         let silence = self.last_message.elapsed();

@@ -120,7 +120,7 @@ impl Namespace {
             self.check_level(*level)?;
         }
         if let Command::Journal { session, slot, sequence, steps, .. } = command {
-            return self.at_level(state, FeatureLevel::BASELINE, |rules, state| {
+            return self.at_level(state, FeatureLevel::UNRECORDED, |rules, state| {
                 rules.journal(state, current, (*session, *slot, *sequence), steps, None)
             });
         }

@@ -5,6 +5,7 @@ mod certificates;
 mod health;
 mod inventory;
 mod links;
+mod outdated;
 mod ports;
 mod retention;
 mod snapshots;
@@ -22,6 +23,7 @@ use crate::status::{catching_up, is_alive, ministries, pg_summary};
 pub use certificates::of_certificates;
 pub use health::{named_files, of_health, of_unknown_health};
 pub use inventory::{Detail, is_near_quota, of_inventory};
+pub use outdated::of_outdated;
 pub use ports::of_flapping_nodes;
 pub use retention::of_retention;
 

@@ -214,13 +214,13 @@ impl Marker {
             cluster,
             node,
             created_by: env!("CARGO_PKG_VERSION").to_owned(),
-            level: FeatureLevel::BASELINE,
+            level: FeatureLevel::SERVED_MIN,
         }
     }
 
-    /// The format implies the baseline, so only a higher level is written.
+    /// The oldest markers have no level, and their checksums do not cover one.
     fn stored_level(&self) -> Option<u32> {
-        (self.level > FeatureLevel::BASELINE).then_some(self.level.0)
+        (self.level > FeatureLevel::UNRECORDED).then_some(self.level.0)
     }
 
     fn checksum(&self) -> String {
@@ -307,7 +307,7 @@ impl Marker {
         if format < DATA_FOLDER_FORMAT_MIN && format != DATA_FOLDER_FORMAT_LEGACY {
             return Err(FolderError::OlderFormat { folder: folder.to_owned(), found: format });
         }
-        let level = level.map_or(FeatureLevel::BASELINE, FeatureLevel);
+        let level = level.map_or(FeatureLevel::UNRECORDED, FeatureLevel);
         level
             .check(FeatureLevel::SUPPORTED)
             .map_err(|reason| FolderError::NewerLevel { folder: folder.to_owned(), reason })?;

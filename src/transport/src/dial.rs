@@ -291,7 +291,7 @@ impl Dialer {
     }
 
     /// As [`Dialer::connect`], and also returns the wire version of the connection.
-    pub(crate) async fn negotiate(
+    pub async fn negotiate(
         &self,
         address: SocketAddr,
         expected: Option<NodeId>,

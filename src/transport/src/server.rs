@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use ministry_types::format::{FeatureLevel, WIRE_VERSION};
+use ministry_types::format::{FeatureLevel, LAST_RELEASE, WIRE_VERSION};
 use ministry_types::limits::CONNECT_TIMEOUT;
 use ministry_types::{ClusterId, NodeId, Timestamp};
 use ministry_wire::hello::{
@@ -103,6 +103,9 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Learns of a caller that is rejected because only an earlier authority vouches for it.
     fn note_stranger(&self, _peer: &PeerIdentity, _address: SocketAddr, _host: Option<&str>) {}
+
+    /// Learns of a caller that is rejected because its program is older than the last release.
+    fn note_outdated(&self, _peer: &PeerIdentity, _address: SocketAddr) {}
 
     /// Handles a connection until it ends, in its own task. The task is dropped when the server is
     /// dropped or the peer is revoked.
@@ -288,15 +291,25 @@ impl Shared {
                 return Err(Rejected { service: None, kind: "tls", reason, silent });
             }
         };
+        let versions = self.security.versions();
+        let holder = certified.as_ref().ok().copied().flatten();
         let hello = match hello::read_hello(&mut stream).await {
             Ok(hello) => hello,
-            Err(error) => return Err(refuse(stream, None, refusal_of(error)?).await),
+            Err(HelloError::WireVersion { theirs }) => {
+                let difference = mismatch(versions, WireVersions::only(theirs));
+                return Err(refuse(stream, None, self.outdated(holder, address, &difference)).await);
+            }
+            Err(error @ HelloError::Io(_)) => return Err(broken(None, &error)),
+            Err(error) => {
+                let refusal = Refusal::new(RefusalKind::Malformed, error.to_string());
+                return Err(refuse(stream, None, refusal).await);
+            }
         };
         let is_limited = chain.first().is_some_and(|certificate| name::is_limited(certificate));
         let service = hello.service;
-        let versions = self.security.versions();
-        let Some(wire_version) = versions.common(hello.versions) else {
-            return Err(refuse(stream, Some(service), mismatch(versions, hello.versions)).await);
+        let wire_version = match self.negotiate(&hello, holder, address) {
+            Ok(wire_version) => wire_version,
+            Err(refusal) => return Err(refuse(stream, Some(service), refusal).await),
         };
         let checked = match certified {
             Ok(certified) => self.check(&hello, certified, is_limited),
@@ -343,6 +356,52 @@ impl Shared {
             )),
             Err(error) => Err(broken(Some(service), &error)),
         }
+    }
+
+    /// Returns the wire version of a connection, unless one end is too old for the other.
+    fn negotiate(
+        &self,
+        hello: &Hello,
+        holder: Option<PeerIdentity>,
+        address: SocketAddr,
+    ) -> Result<u32, Refusal> {
+        let ours = self.security.versions();
+        match ours.common(hello.versions) {
+            Some(version) if hello.level >= FeatureLevel::SERVED_MIN => Ok(version),
+            Some(_) => {
+                let difference = format!(
+                    "MINISTRY_MAX_LEVEL limits the caller to feature level {}, and must be unset",
+                    hello.level
+                );
+                Err(self.outdated(holder, address, &difference))
+            }
+            None if hello.versions.max < ours.min => {
+                Err(self.outdated(holder, address, &mismatch(ours, hello.versions)))
+            }
+            None => {
+                let text = format!("{}: upgrade this node", mismatch(ours, hello.versions));
+                Err(Refusal::new(RefusalKind::WireVersion, text))
+            }
+        }
+    }
+
+    /// Notes a caller that is older than the last release, and returns its refusal. The caller's program
+    /// shows that text to its user, and this node logs it.
+    fn outdated(
+        &self,
+        holder: Option<PeerIdentity>,
+        address: SocketAddr,
+        difference: &str,
+    ) -> Refusal {
+        let holder = holder.filter(|peer| peer.cluster == self.cluster);
+        holder.inspect(|peer| self.handler.note_outdated(peer, address));
+        let caller = holder.map_or("the caller".to_owned(), |peer| peer.subject.to_string());
+        let text = format!(
+            "{difference}: upgrade {caller} at {} to release {LAST_RELEASE} or a later one, and \
+             start it again",
+            address.ip().to_canonical()
+        );
+        Refusal::new(RefusalKind::WireVersion, text)
     }
 
     /// Returns the peer if it may use the service.
@@ -431,21 +490,8 @@ impl Shared {
     }
 }
 
-/// Returns the reply to an unreadable hello, or `Err` if the connection is broken.
-fn refusal_of(error: HelloError) -> Result<Refusal, Rejected> {
-    match error {
-        HelloError::Io(_) => Err(broken(None, &error)),
-        HelloError::WireVersion { theirs } => {
-            Ok(mismatch(WireVersions::SUPPORTED, WireVersions::only(theirs)))
-        }
-        other => Ok(Refusal::new(RefusalKind::Malformed, other.to_string())),
-    }
-}
-
-fn mismatch(ours: WireVersions, theirs: WireVersions) -> Refusal {
-    let older = if theirs.max < ours.min { "the caller" } else { "this node" };
-    let text = format!("this node speaks {ours}, the caller {theirs}: upgrade {older}");
-    Refusal::new(RefusalKind::WireVersion, text)
+fn mismatch(ours: WireVersions, theirs: WireVersions) -> String {
+    format!("this node speaks {ours}, the caller {theirs}")
 }
 
 fn broken(service: Option<Service>, error: &HelloError) -> Rejected {

@@ -15,9 +15,11 @@
 use serde::{Deserialize, Serialize};
 
 /// Highest version of the wire protocol.
-pub const WIRE_VERSION: u32 = 33;
-/// Lowest version of the wire protocol. Mounts and library programs of release bdb654a speak it.
-pub const WIRE_VERSION_MIN: u32 = 31;
+pub const WIRE_VERSION: u32 = 34;
+/// Lowest version of the wire protocol, which is that of the last release.
+pub const WIRE_VERSION_MIN: u32 = 33;
+/// The last release. Older programs are refused.
+pub const LAST_RELEASE: &str = "0.3.0";
 /// The wire version that has the messages of feature level 3.
 pub const WIRE_VERSION_OF_LEVEL_3: u32 = 32;
 /// The wire version that has the messages of feature level 4.
@@ -40,7 +42,7 @@ pub const SNAPSHOT_FORMAT: u8 = 1;
 /// Format of a chunk file's checksums.
 pub const CHECKSUM_FORMAT: u32 = 1;
 /// Highest feature level of this version.
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// Selects the rules by which a log is applied. Each state machine has its own, and only an entry of
 /// its log raises it. So all members switch at one index, and earlier entries keep their effect.
@@ -51,9 +53,13 @@ impl FeatureLevel {
     /// The highest level of this version.
     pub const SUPPORTED: FeatureLevel = FeatureLevel(FEATURE_LEVEL);
 
-    /// The lowest level that serves. Leaders log it without asking the other nodes, because the
-    /// handshake and [`DATA_FOLDER_FORMAT`] keep out all programs that lack it.
-    pub const BASELINE: FeatureLevel = FeatureLevel(2);
+    /// The level of the last release, which is the lowest that serves. Lower levels are only replayed
+    /// from logs. The handshake keeps out all programs that lack this one.
+    pub const SERVED_MIN: FeatureLevel = FeatureLevel(4);
+
+    /// The level of a marker, a journal or a profile that was stored without one. It gives stored bytes
+    /// their meaning, so it never changes.
+    pub const UNRECORDED: FeatureLevel = FeatureLevel(2);
 
     /// Stands for the next release in tests of upgrades. It has one changed rule and one more wire
     /// version. No setting makes a program announce or accept it.
@@ -132,7 +138,7 @@ impl FeatureLevel {
     fn capped(self, cap: &str) -> Result<FeatureLevel, InvalidMaxLevel> {
         match cap.parse().map(FeatureLevel) {
             _ if cap.is_empty() => Ok(self),
-            Ok(cap) if cap >= FeatureLevel::BASELINE => Ok(self.min(cap)),
+            Ok(cap) if cap >= FeatureLevel::SERVED_MIN => Ok(self.min(cap)),
             _ => Err(InvalidMaxLevel(cap.to_owned())),
         }
     }
@@ -164,7 +170,7 @@ pub struct UnsupportedLevel {
 
 /// `MINISTRY_MAX_LEVEL` has this value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("MINISTRY_MAX_LEVEL is {0:?}: it must be a whole number of at least {min}", min = FeatureLevel::BASELINE)]
+#[error("MINISTRY_MAX_LEVEL is {0:?}: it must be a whole number of at least {min}", min = FeatureLevel::SERVED_MIN)]
 pub struct InvalidMaxLevel(String);
 
 #[cfg(test)]
@@ -173,11 +179,11 @@ mod tests {
 
     #[test]
     fn a_cap_only_lowers_the_level() {
-        for (cap, level) in [("", 4), ("2", 2), ("3", 3), ("5", 4)] {
-            assert_eq!(FeatureLevel(4).capped(cap), Ok(FeatureLevel(level)));
+        for (cap, level) in [("", 6), ("4", 4), ("5", 5), ("7", 6)] {
+            assert_eq!(FeatureLevel(6).capped(cap), Ok(FeatureLevel(level)));
         }
-        for cap in ["1", "-2", "two", "2.0"] {
-            assert!(FeatureLevel(4).capped(cap).unwrap_err().to_string().contains(cap));
+        for cap in ["3", "-4", "four", "4.0"] {
+            assert!(FeatureLevel(6).capped(cap).unwrap_err().to_string().contains(cap));
         }
     }
 }

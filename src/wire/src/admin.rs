@@ -444,4 +444,7 @@ pub trait Admin {
 
     /// To its minister: returns the bytes of a file in each tier, by the tier's name. Since wire version 33.
     async fn tiers_of(inode: InodeId) -> Option<BTreeMap<String, u64>>;
+
+    /// To each node: returns the callers that it has just refused as too old. Since wire version 34.
+    async fn outdated_callers() -> Vec<(Subject, std::net::IpAddr)>;
 }

@@ -4,7 +4,7 @@
 
 use ministry_client::{Caching, Client, NewObject};
 use ministry_namespace::Namespace;
-use ministry_types::format::{FeatureLevel, WIRE_VERSION, WIRE_VERSION_MIN};
+use ministry_types::format::{FeatureLevel, WIRE_VERSION};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::upgrade::FINALIZE_AFTER;
 use ministry_types::{FsError, InodeId, MinistryId};
@@ -20,9 +20,6 @@ use crate::trace;
 use crate::world::node_count;
 
 const LAST_RELEASE: FeatureLevel = FeatureLevel(FeatureLevel::SUPPORTED.0 - 1);
-/// The oldest release whose clients still connect. Each release raises the level and the wire version by one.
-const OLDEST_CLIENT: FeatureLevel =
-    FeatureLevel(FeatureLevel::SUPPORTED.0 - (WIRE_VERSION - WIRE_VERSION_MIN));
 /// Time in which a level that rises too early would have risen, in milliseconds.
 const HOLDS: u64 = 500;
 
@@ -63,13 +60,11 @@ fn upgrade(run: &mut Run, seed: u64) -> bool {
     let levels @ [old, new] = levels(seed);
     let new_mode = if new == FeatureLevel::TRIAL { 0o755 } else { 0o777 };
     // The first acts before the finalization, the others after it.
-    let [early, oldest, old, new] =
-        [(new, 0o777), (OLDEST_CLIENT, 0o777), (old, 0o777), (new, new_mode)]
-            .map(|(level, mode)| start_mount(run, level, mode));
+    let [early, old, new] = [(new, 0o777), (old, 0o777), (new, new_mode)]
+        .map(|(level, mode)| start_mount(run, level, mode));
     roll_forth_and_back(run, levels)
         && let_act(run, &early)
         && finalize(run, levels, seed.is_multiple_of(2))
-        && let_act(run, &oldest)
         && let_act(run, &old)
         && let_act(run, &new)
 }

@@ -37,9 +37,9 @@ impl Government {
         ))
     }
 
-    /// Fails if a node lacks the level of the cluster. The handshake ensures the baseline.
+    /// Fails if a node lacks the level of the cluster. The oldest profiles name no level.
     pub(super) fn check_profile(&self, profile: &NodeProfile) -> Result<(), String> {
-        let max = FeatureLevel(profile.feature_level).max(FeatureLevel::BASELINE);
+        let max = FeatureLevel(profile.feature_level).max(FeatureLevel::UNRECORDED);
         self.level.check(max).map_err(|error| error.to_string())
     }
 
@@ -55,7 +55,7 @@ impl Government {
         if level <= self.level {
             return Err("the cluster already has this feature level or a higher one".to_owned());
         }
-        if level > FeatureLevel::BASELINE {
+        if level > FeatureLevel::UNRECORDED {
             self.check_support(level)?;
         }
         if !self.can_migrate() {
@@ -75,7 +75,7 @@ impl Government {
     /// Notes since when all nodes support a higher level.
     pub(super) fn follow_profiles(&mut self, time: Timestamp) {
         let common = self.node_levels().map(|(_, max)| max).min();
-        let higher = common.filter(|max| (FeatureLevel::BASELINE..*max).contains(&self.level));
+        let higher = common.filter(|max| (FeatureLevel::UNRECORDED..*max).contains(&self.level));
         if higher != self.upgrade.available.map(|(level, _)| level) {
             self.upgrade.available = higher.map(|level| (level, time));
         }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::routing::Routing;
 use ministry_types::{Epoch, NodeId, mutant};
@@ -140,11 +141,12 @@ impl Replica {
     }
 
     /// Waits until the cluster map has the appointment, and so the ministry's root and inode
-    /// ranges.
+    /// ranges. A cluster that starts from old data folders must also have logged a level that serves.
     async fn await_map(&self, epoch: Epoch) {
         let mut map = self.member.context.map.clone();
         let arrived = map.wait_for(|map| {
-            map.ministries.get(&self.member.ministry).is_some_and(|entry| entry.epoch >= epoch)
+            let entry = map.ministries.get(&self.member.ministry);
+            map.level >= FeatureLevel::SERVED_MIN && entry.is_some_and(|entry| entry.epoch >= epoch)
         });
         let _closed_at_shutdown = arrived.await.is_err();
     }

@@ -6,6 +6,7 @@ mod migrations;
 mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,7 @@ use crate::activity::Activities;
 use crate::cluster_log::{ClusterLog, OrderError};
 use crate::government::{AuthorityOrder, GrantOrder, Order, OrderReply};
 use crate::node_calls::NodeCalls;
+use crate::outdated::OutdatedCallers;
 use crate::president::{Decision, View, learners, placement, replicas, retirement, upgrade};
 use crate::replicas::Replicas;
 use crate::revival::Reviver;
@@ -67,6 +69,7 @@ pub(super) struct AdminService {
     pub reviver: Arc<Reviver>,
     pub storekeeper: Arc<Storekeeper>,
     pub activities: Arc<Activities>,
+    pub outdated: Arc<OutdatedCallers>,
     pub caller: Subject,
 }
 
@@ -552,6 +555,10 @@ impl Admin for AdminService {
         let minister = self.replicas.get(government.ownership().owner(inode)?)?.minister()?;
         let found = Box::pin(minister.cold.tiers_of(inode)).await.ok()?.into_iter();
         found.map(|(id, bytes)| Some((government.tiers().get(id)?.name.clone(), bytes))).collect()
+    }
+
+    async fn outdated_callers(self, _: Context) -> Vec<(Subject, IpAddr)> {
+        self.outdated.recent()
     }
 
     async fn inventory(self, _: Context) -> Inventory {

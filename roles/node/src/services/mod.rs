@@ -30,6 +30,7 @@ use tarpc::server::Serve;
 use crate::activity::Activities;
 use crate::government::Grants;
 use crate::node_calls::NodeCalls;
+use crate::outdated::OutdatedCallers;
 use crate::revival::Reviver;
 use crate::status::StatusSource;
 use crate::storekeeper::Storekeeper;
@@ -43,6 +44,7 @@ pub(crate) struct ServiceRouter {
     ministries: Arc<ministry::Ministries>,
     reviver: Arc<Reviver>,
     activities: Arc<Activities>,
+    outdated: Arc<OutdatedCallers>,
 }
 
 impl ServiceRouter {
@@ -70,6 +72,7 @@ impl ServiceRouter {
             storekeeper,
             ministries,
             activities: Arc::default(),
+            outdated: Arc::default(),
         }
     }
 
@@ -145,6 +148,7 @@ impl ServiceRouter {
                     status: Arc::clone(&self.status),
                     storekeeper: Arc::clone(&self.storekeeper),
                     activities: Arc::clone(&self.activities),
+                    outdated: Arc::clone(&self.outdated),
                     caller: incoming.known_peer().subject,
                 };
                 serve(incoming.stream, service.serve(), Serve::serve).boxed()
@@ -176,7 +180,12 @@ impl Handler for ServiceRouter {
         self.status.contacts.note_stranger(peer.subject, address, host);
     }
 
+    fn note_outdated(&self, peer: &PeerIdentity, address: SocketAddr) {
+        self.outdated.note(peer.subject, address);
+    }
+
     fn handle(&self, incoming: Incoming) -> BoxFuture<'static, ()> {
+        incoming.peer.inspect(|peer| self.outdated.forget(peer.subject, incoming.address));
         let (mut grants, peer) = (self.status.log.machine.grants(), incoming.peer);
         let grant_in = move |grants: &Grants| grants.of(peer?.subject);
         let grant = grant_in(&grants.borrow());

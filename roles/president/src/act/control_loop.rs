@@ -10,7 +10,6 @@ use futures::future::join_all;
 use ministry_roles_common::clock::Clock;
 use ministry_roles_government::{Order, OrderReply};
 use ministry_types::NodeId;
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, QUORUM_LOST_AFTER};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -27,7 +26,7 @@ use crate::observe::view::{Decision, Doubts, View};
 use crate::plan::balance::Rounds;
 use crate::plan::chores::Chores;
 use crate::plan::pace::Pace;
-use crate::plan::{plan, plan_data};
+use crate::plan::{plan, plan_data, upgrade};
 
 /// Runs the president whenever this node leads the cluster log.
 pub async fn run_when_elected(node: Arc<PresidentContext>) {
@@ -122,17 +121,13 @@ impl President {
         }
     }
 
-    /// Logs the first feature level that serves. A new cluster begins at this node's highest.
+    /// Logs the first feature level that serves.
     async fn raise_level(&self) {
         let log = &self.node.log;
         let is_due = || log.government().is_founded() && !log.is_at_level();
         // After a restart, the order may be in the part of the log that is not applied yet.
         if is_due() && log.group.linearize(ATTEMPT_TIMEOUT).await.is_ok() && is_due() {
-            let is_new = log.government().nodes().next().is_none();
-            let level = if is_new { log.machine.max_level() } else { FeatureLevel::BASELINE };
-            let order = Order::SetLevel { level };
-            let reason = "this version of ministryd needs it".to_owned();
-            self.give(vec![Decision { order, reason }]).await;
+            self.give(upgrade::to_first_level(&log.government(), log.machine.max_level())).await;
         }
     }
 

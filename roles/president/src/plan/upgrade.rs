@@ -1,15 +1,46 @@
-//! Finalizes a rolling upgrade.
+//! Raises the feature level: to the first one that serves, and at the end of a rolling upgrade.
 //!
 //! # Invariants
 //!
-//! The level rises only after the data folder of every node refuses programs that lack it.
+//! A level that a program which can still connect may lack is logged only after the data folder of
+//! every node refuses that program.
 
-use ministry_roles_government::Order;
-use ministry_types::format::FeatureLevel;
+use ministry_roles_government::{Government, Order};
+use ministry_types::format::{FeatureLevel, LAST_RELEASE};
+use ministry_types::government::{NodeCondition, NodeProfile};
 
 use crate::observe::view::{Decision, View};
 
-/// Returns the next step, if it is due.
+/// Returns the orders that let a cluster serve. A new cluster begins at the president's highest level, and
+/// one from old data folders at the lowest level that serves.
+///
+/// [`Order::SetLevel`] demands that the profiles of all nodes have the level, also those of nodes that never
+/// return. The handshake admits no node without the lowest level, so the president can log it for them.
+pub fn to_first_level(government: &Government, highest: FeatureLevel) -> Vec<Decision> {
+    let is_new = government.nodes().next().is_none();
+    let level = if is_new { highest } else { FeatureLevel::SERVED_MIN };
+    let (host_names, mut orders) = (government.host_names(), Vec::new());
+    for (node, profile, condition) in government.nodes() {
+        if condition == NodeCondition::Revoked || profile.feature_level >= level.0 {
+            continue;
+        }
+        let profile = NodeProfile { feature_level: level.0, ..profile.clone() };
+        orders.push(match host_names.get(&node) {
+            Some(name) => Order::RegisterNamed { node, profile, name: name.to_string() },
+            None => Order::Register { node, profile },
+        });
+        // A registration marks its node as alive.
+        if condition != NodeCondition::Alive {
+            orders.push(Order::SetNodeCondition { node, condition });
+        }
+    }
+    let reason = format!("the node can return only with release {LAST_RELEASE} or a later one");
+    let for_nodes = orders.into_iter().map(|order| Decision { order, reason: reason.clone() });
+    let reason = "this version of ministryd needs it".to_owned();
+    for_nodes.chain([Decision { order: Order::SetLevel { level }, reason }]).collect()
+}
+
+/// Returns the next step of a finalization, if it is due.
 pub fn plan(view: &View<'_>) -> Option<Decision> {
     let upgrade = view.government.upgrade();
     if let Some(level) = upgrade.prepared {

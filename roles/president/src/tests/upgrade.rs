@@ -73,3 +73,33 @@ fn the_level_waits_for_all_markers_and_then_keeps_old_nodes_out() {
     assert_eq!(world.upgrade_step_after(25), None);
     assert!(world.install(1, OLD).unwrap_err().contains("start a newer version"));
 }
+
+#[test]
+fn an_old_cluster_reaches_a_level_that_serves_although_nodes_never_return() {
+    let known = World::new(4);
+    for old in 1..FeatureLevel::SERVED_MIN.0 {
+        let mut world = World { government: Government::default(), ..World::new(0) };
+        let authority = String::new();
+        world.give(Order::Found { cluster: ClusterId([7; 16]), authority, initial_nodes: 3 });
+        world.give(Order::SetLevel { level: FeatureLevel(old) });
+        for (node, profile, _) in known.government.nodes() {
+            let profile = NodeProfile { feature_level: old, ..profile.clone() };
+            world.give(Order::Register { node, profile: profile.clone() });
+            world.give(Order::RegisterNamed { node, profile, name: "server:7400".to_owned() });
+        }
+        world.give(Order::SetNodeCondition { node: node(2), condition: NodeCondition::Down });
+        world.give(Order::Revoke { identity: node(3).to_string() });
+        let facts = |government: &Government| {
+            let nodes = government.nodes();
+            Vec::from_iter(nodes.map(|(node, _, condition)| (government.address(node), condition)))
+        };
+        let before = facts(&world.government);
+
+        for decision in upgrade::to_first_level(&world.government, NEW) {
+            world.order(decision.order).unwrap();
+        }
+        assert_eq!(world.government.level(), FeatureLevel::SERVED_MIN);
+        assert_eq!(facts(&world.government), before);
+        assert_eq!(world.government.upgrade().available, None);
+    }
+}

@@ -268,7 +268,7 @@ pub enum Command {
         /// The step.
         step: RemovalStep,
     },
-    /// As [`Command::Journal`], whose steps have the rules of [`FeatureLevel::BASELINE`] at most, for a
+    /// As [`Command::Journal`], whose steps have the rules of [`FeatureLevel::UNRECORDED`] at most, for a
     /// session with a higher level.
     JournalAt {
         /// Epoch of the reign.

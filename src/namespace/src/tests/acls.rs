@@ -196,9 +196,10 @@ fn a_named_user_with_unknown_groups_reads_at_once_and_changes_from_the_level_on(
     world.root(set(inode, ACCESS, &list)).unwrap();
     let [named, other] = [7, 8].map(|uid| Caller::with_unknown_groups(uid, 9));
     let new = || create(inode, "f", FileKind::Regular, 0o600);
-    for (level, refusal) in
-        [(FeatureLevel::BASELINE, Some(PermissionDenied)), (FeatureLevel::ACL_WITHOUT_GROUPS, None)]
-    {
+    for (level, refusal) in [
+        (FeatureLevel::UNRECORDED, Some(PermissionDenied)),
+        (FeatureLevel::ACL_WITHOUT_GROUPS, None),
+    ] {
         world.must(&Command::SetLevel { epoch: world.epoch, level });
         let reads = |caller| world.query(caller, &Query::Access { inode, mask: 5 }).is_ok();
         assert_eq!([&named, &other].map(reads), [true, false]);

@@ -169,7 +169,12 @@ async fn another_wire_version_is_refused_with_ours_named_on_both_ends() {
     let server = start(identity(&authority, Role::Node), Arc::new(Guests::default())).await;
     let caller = Security::tls(identity(&authority, Role::Node)).unwrap();
     let newer = WireVersions { min: WIRE_VERSION + 1, max: WIRE_VERSION + 2 };
-    for (versions, older) in [(newer, "this node"), (WireVersions::only(26), "the caller")] {
+    let outdated = format!("{} at 127.0.0.1 to release", caller.peer().subject);
+    let before_negotiation = WireVersions::only(26);
+    let before_last_release = WireVersions::only(WireVersions::SUPPORTED.min - 1);
+    for (versions, older) in
+        [(newer, "this node"), (before_negotiation, &outdated), (before_last_release, &outdated)]
+    {
         let stream = TcpConnector.connect(server.address).await.unwrap();
         let (mut stream, _) = caller.connect(stream).await.unwrap();
         hello::write_hello(&mut stream, &Hello { versions, ..hello(Service::Raft) }).await.unwrap();
@@ -183,6 +188,21 @@ async fn another_wire_version_is_refused_with_ours_named_on_both_ends() {
         }
     }
     log.server_said("wire version").await;
+}
+
+#[tokio::test]
+async fn a_caller_that_is_limited_to_a_level_that_does_not_serve_is_refused() {
+    let authority = cluster();
+    let server = start(identity(&authority, Role::Node), Arc::new(Guests::default())).await;
+    let caller = Security::tls(identity(&authority, Role::Client)).unwrap();
+    let stream = TcpConnector.connect(server.address).await.unwrap();
+    let (mut stream, _) = caller.connect(stream).await.unwrap();
+    let limited = Hello { level: FeatureLevel(3), ..hello(Service::Client) };
+    hello::write_hello(&mut stream, &limited).await.unwrap();
+    match hello::read_reply(&mut stream).await.unwrap() {
+        HelloReply::Refused { refusal, .. } => says(&refusal, "MINISTRY_MAX_LEVEL"),
+        HelloReply::Welcome(welcome) => panic!("welcome: {welcome:?}"),
+    }
 }
 
 #[tokio::test]

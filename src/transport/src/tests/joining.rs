@@ -61,7 +61,7 @@ impl Join for Registrar {
             .sign_request(signing, request.role, now(), CERTIFICATE_LIFETIME)
             .map_err(|error| JoinError::BadRequest { reason: error.to_string() })?;
         Ok(Enrolled {
-            level: FeatureLevel::BASELINE,
+            level: FeatureLevel::SERVED_MIN,
             certificate: signed.pem,
             authority: self.authority.certificate_pem(),
             cluster: self.authority.cluster(),

@@ -26,7 +26,7 @@ impl Reign {
 /// Logs the level of the cluster, if it is higher. Also on a disk that is short of space: only a
 /// ministry that serves can remove files.
 pub async fn follow_cluster(member: &Member, epoch: Epoch) -> Result<(), Refusal> {
-    let level = member.context.map.borrow().level.max(FeatureLevel::BASELINE);
+    let level = member.context.map.borrow().level;
     raise(member, epoch, level).await
 }
 

@@ -19,7 +19,7 @@ pub(super) struct SessionLevel {
 
 impl Default for SessionLevel {
     fn default() -> SessionLevel {
-        SessionLevel { present: FeatureLevel::BASELINE, allowed: FeatureLevel::BASELINE }
+        SessionLevel { present: FeatureLevel::SERVED_MIN, allowed: FeatureLevel::SERVED_MIN }
     }
 }
 

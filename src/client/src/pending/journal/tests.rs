@@ -463,7 +463,7 @@ async fn an_existing_file_leaves_when_its_own_changes_are_in_the_log() {
 #[tokio::test(start_paused = true)]
 async fn files_without_a_name_are_created_and_linked_here() {
     let (mut bench, parent, _) = with_existing(&[]);
-    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::BASELINE });
+    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::SERVED_MIN });
     let create = Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 };
     bench.get(&create);
     let [closed, linked] = [(); 2].map(|()| match bench.here(&create) {
@@ -483,7 +483,7 @@ async fn files_without_a_name_are_created_and_linked_here() {
 #[tokio::test(start_paused = true)]
 async fn the_minister_links_a_file_without_a_name_whose_directory_has_left() {
     let mut bench = Bench::new();
-    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::BASELINE });
+    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::SERVED_MIN });
     let parent = bench.create(bench.directory, "below", FileKind::Directory);
     let created = bench.here(&Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 });
     let Ok(Outcome::Attributes(Attributes { inode, .. })) = created else { panic!("{created:?}") };

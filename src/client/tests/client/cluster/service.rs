@@ -63,7 +63,7 @@ impl Node {
         let orphans =
             replica.rules.orphans_awaiting(&replica.state, session, InodeId(0), 100).unwrap();
         KeepAliveReply {
-            level: FeatureLevel::BASELINE,
+            level: FeatureLevel::SERVED_MIN,
             epoch: replica.epoch,
             orphans,
             queued: Default::default(),

@@ -217,7 +217,8 @@ pub async fn doctor(global: &Global, args: &DoctorArgs) -> Result<(), Failure> {
         let (health, unknown) = health(&access, &status).await;
         let files = named_files(&health);
         let paths = files.iter().copied().zip(paths::of_files(&access, &files).await).collect();
-        let (snapshots, retention, inventory) = tokio::join!(
+        let (outdated, snapshots, retention, inventory) = tokio::join!(
+            ministry_admin::outdated::callers(&access, &status.map),
             space::findings(global, &status),
             retention_findings::findings(global, &status),
             inventory(&access, &status)
@@ -225,6 +226,7 @@ pub async fn doctor(global: &Global, args: &DoctorArgs) -> Result<(), Failure> {
         let flapping = flapping_nodes(&access, &status).await;
         let further = [
             local,
+            ministry_report::findings::of_outdated(&outdated),
             flapping,
             snapshots,
             retention,

@@ -280,7 +280,7 @@ fn a_backdated_removal_is_kept_for_the_whole_time() {
     let made = world.rules.rehearse(copy, SESSION, &Caller::root(), Timestamp(1), &removal);
     let journal = Command::JournalReceived {
         epoch: world.epoch,
-        level: FeatureLevel::BASELINE,
+        level: FeatureLevel::UNRECORDED,
         request: (SESSION, 9, u64::MAX),
         steps: Vec::from_iter(made.unwrap().unwrap().step),
         time: Timestamp::new(1000, 0),
