@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ministry_storage::chunk_store::ScrubState;
 use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, RealDisk};
 use ministry_tests::{Program, sandbox};
-use ministry_types::format::FeatureLevel;
 use ministry_types::shadows::Shadow;
 use ministry_types::{Incarnation, InodeId, ObjectId, ShardId, Timestamp, TruncateMark};
 
@@ -46,7 +45,6 @@ fn fill(folder: &Path) {
 /// Adds what is stored from feature level 3 on.
 fn fill_shadows(folder: &Path) {
     let store = open(folder, 21);
-    store.set_level(FeatureLevel::SNAPSHOTS);
     store.witness(Incarnation(99), 1 << 40);
     store.advance().unwrap();
     store.write(KEPT, 0, &[7; 20_000], None, &[]).unwrap();

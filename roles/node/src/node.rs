@@ -332,11 +332,9 @@ impl Node {
         let folder_level = Arc::clone(&calls.reporter.folder_level);
         let (raise, store) = (parts.marker, Arc::clone(&chunks));
         let raise = Arc::new(move |level| {
-            raise(level).map(|()| store.set_level(level))?;
+            raise(level)?;
             // On a full disk, the next start tries again.
-            if level >= FeatureLevel::STORE_NAMES_CLUSTER
-                && let Err(error) = store.name_cluster(cluster)
-            {
+            if let Err(error) = store.name_cluster(cluster) {
                 tracing::warn!(%error, "the store of file data cannot record its cluster");
             }
             Ok(())

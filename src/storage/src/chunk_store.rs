@@ -717,8 +717,7 @@ impl ChunkStore {
         let mut files = None;
         if !state.loaded {
             // Even if one of the two files was created before a failure.
-            files = BlockFiles::open(&*self.disk, &path, self.stamps())
-                .inspect_err(|_| object.made())?;
+            files = BlockFiles::open(&*self.disk, &path).inspect_err(|_| object.made())?;
         }
         if files.is_none() && self.index.contains(id) {
             state.loaded = false;
@@ -744,7 +743,7 @@ impl ChunkStore {
 
     /// Creates the files of an object. After a failure it has none, because they would be unusable.
     fn create(&self, object: &Object, state: &mut ObjectState) -> Result<BlockFiles, ChunkError> {
-        let create = || BlockFiles::create(&*self.disk, &object_path(object.id), self.stamps());
+        let create = || BlockFiles::create(&*self.disk, &object_path(object.id));
         self.folders.make(&*self.disk, object.id.inode)?;
         let created = match create() {
             // The folder may have been removed.
@@ -767,11 +766,6 @@ impl ChunkStore {
             object::sync_folder(&*self.disk, "")?;
         }
         self.folders.make(&*self.disk, id.inode)
-    }
-
-    /// Returns whether new headers name their object.
-    fn stamps(&self) -> bool {
-        self.generations.is_enabled()
     }
 
     /// Returns the due truncation. Fails if the request lacks the last one.

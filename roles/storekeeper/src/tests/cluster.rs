@@ -388,7 +388,6 @@ impl Cluster {
         let process = Incarnation(streams.incarnation());
         let options = ChunkStoreOptions { open_objects_max: 64, process };
         let store = Arc::new(ChunkStore::open(Arc::new(disk), options).unwrap());
-        store.set_level(FeatureLevel::SUPPORTED);
         self.stores.insert(id, Arc::clone(&store));
         let fatal = Arc::clone(&self.fatal);
         let hook: FatalHook = Arc::new(move |_| fatal.lock().push(id));

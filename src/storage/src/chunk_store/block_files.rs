@@ -57,8 +57,6 @@ pub(super) struct BlockFiles {
     /// Its number, if the object is a shadow.
     shadow: Option<InodeId>,
     defect: Option<Defect>,
-    /// Headers are written with the stamp of their owner.
-    stamps: bool,
     has_new_names: bool,
     counts: Mutex<Counts>,
     /// Range of recent sequential writes whose writeback has not started.

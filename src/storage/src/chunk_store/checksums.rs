@@ -24,7 +24,7 @@ const MAGIC: &[u8; 8] = b"MINSUMS\0";
 const COPY_BYTES: usize = 24;
 /// The header is stored twice, because the whole object must be replaced without it.
 pub(super) const HEADER_USED: usize = 2 * COPY_BYTES;
-/// The stamp of the owner follows the header, from feature level 3 on.
+/// The stamp of the owner follows the header. The objects of old releases lack it.
 pub(super) const STAMP_BYTES: usize = 8;
 /// Replaces header and stamp while an object is replaced. Every release takes it for a damaged header.
 pub(super) const RESET_MARK: &[u8; HEADER_USED + STAMP_BYTES] =

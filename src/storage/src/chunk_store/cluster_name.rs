@@ -3,7 +3,7 @@
 //!
 //! # Failure modes
 //!
-//! Below feature level 4, and after damage to its file, a store has no name. Any node can open it then.
+//! A store of an old release, and one whose file is damaged, has no name. Any node can open it then.
 
 use std::path::Path;
 
@@ -31,7 +31,7 @@ pub fn read_cluster(chunks: &Path) -> Option<ClusterId> {
 }
 
 impl ChunkStore {
-    /// Records the cluster of this store durably, unless it names one. The marker of the data folder must have level 4.
+    /// Records the cluster of this store durably, unless it names one.
     pub fn name_cluster(&self, cluster: ClusterId) -> Result<(), ChunkError> {
         self.watched(|| match self.cluster() {
             Some(_) => Ok(()),

@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //!
-//! A generation is returned only when it is durable. Below feature level 3, the file is not created.
+//! A generation is returned only when it is durable.
 //!
 //! # Failure modes
 //!
@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ministry_types::Incarnation;
-use ministry_types::format::FeatureLevel;
 use ministry_types::stores::StoreHistory;
 use parking_lot::Mutex;
 
@@ -95,7 +94,6 @@ pub(super) struct Generations {
     known: Mutex<Known>,
     /// `None` until the first record.
     log: Mutex<Option<RecordLog>>,
-    is_enabled: AtomicBool,
     /// Data was changed in the present generation.
     has_changed: AtomicBool,
 }
@@ -115,14 +113,8 @@ impl Generations {
         Ok(Generations {
             known: Mutex::new(Known::of(&records)),
             log: Mutex::new(log),
-            is_enabled: AtomicBool::new(exists),
             has_changed: AtomicBool::new(false),
         })
-    }
-
-    /// Returns whether the data folder has feature level 3.
-    pub(super) fn is_enabled(&self) -> bool {
-        self.is_enabled.load(Ordering::Relaxed)
     }
 
     pub(super) fn note_change(&self) {
@@ -131,13 +123,6 @@ impl Generations {
 }
 
 impl ChunkStore {
-    /// Lets the store write what this level has added. The marker of the data folder must have it.
-    pub fn set_level(&self, level: FeatureLevel) {
-        self.moves.allow(level);
-        let is_enough = level >= FeatureLevel::STORE_GENERATIONS;
-        self.generations.is_enabled.fetch_or(is_enough, Ordering::Relaxed);
-    }
-
     /// Returns the processes of this store with their generations, and what it has witnessed. Reads only memory.
     pub fn history(&self) -> StoreHistory {
         let processes = self.earlier_processes().iter().copied().chain([self.process()]);
@@ -157,9 +142,6 @@ impl ChunkStore {
     pub fn advance(&self) -> Result<u64, ChunkError> {
         self.watched(|| {
             let (generations, process) = (&self.generations, self.process());
-            if !generations.is_enabled() {
-                return Ok(0);
-            }
             let mut log = generations.log.lock();
             if let Some(log) = &*log {
                 self.verify_present(log)?;

@@ -272,7 +272,7 @@ impl ChunkStore {
         let write =
             |room| self.write_from(object, offset, data, block_checksums, Sender::Refills, room);
         // The other members may have used their reserve for it.
-        match object.inode.is_shadow() && self.allows_moves() {
+        match object.inode.is_shadow() {
             true => self.borrowing_if_full(data.len(), write),
             false => write(Room::AboveReserve),
         }

@@ -13,9 +13,7 @@
 //! rest is copied here, because a shadow with data is never replaced.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::shadows::Shadow;
 use ministry_types::{InodeId, ObjectId, ShardId, TruncateMark};
@@ -41,7 +39,6 @@ struct Move {
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     prepared: Mutex<BTreeMap<ObjectId, Move>>,
-    is_allowed: AtomicBool,
 }
 
 impl Move {
@@ -166,10 +163,6 @@ impl Moves {
         Ok(moves)
     }
 
-    pub(super) fn allow(&self, level: FeatureLevel) {
-        self.is_allowed.fetch_or(level >= FeatureLevel::FREEING_CUTS, Ordering::Relaxed);
-    }
-
     pub(super) fn has(&self, live: ObjectId) -> bool {
         self.prepared.lock().contains_key(&live)
     }
@@ -193,18 +186,12 @@ impl Moves {
 }
 
 impl ChunkStore {
-    /// Returns whether the data folder has the feature level for moves. All nodes know their requests then.
-    pub fn allows_moves(&self) -> bool {
-        self.moves.is_allowed.load(Ordering::Relaxed)
-    }
-
     /// Returns a hash of the checksums of a live object, in which zeros equal holes. `None`: it cannot become this shadow,
     /// because that has data already, or would get some that no snapshot needs. Or there is no room for the new, empty object.
     pub fn fingerprint(&self, id: ObjectId, shadow: Shadow) -> Result<Option<u64>, ChunkError> {
         self.watched(|| {
             let target = self.objects.get(id.shadow(shadow.slot));
-            if !self.allows_moves()
-                || self.usage()?.available_for_freeing() < HEADER_BYTES
+            if self.usage()?.available_for_freeing() < HEADER_BYTES
                 || !self.is_vacant(&target, &mut target.state.write(), shadow.sequence)?
             {
                 return Ok(None);

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! A list is read whole or not at all. One that cannot be replaced is removed. Below feature level 3, none is stored.
+//! A list is read whole or not at all. One that cannot be replaced is removed.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ impl ChunkStore {
     ) -> Result<(), ChunkError> {
         self.watched(|| {
             let ((path, kind), mut stored) = (list.file(), self.lists.0.lock());
-            if !self.generations.is_enabled() || stored.get(&list) == regions.as_ref() {
+            if stored.get(&list) == regions.as_ref() {
                 return Ok(());
             }
             if let Some(regions) = regions {

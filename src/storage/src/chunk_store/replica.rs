@@ -28,7 +28,7 @@ impl ChunkStore {
                 let mut state = object.state.write();
                 state.files.as_mut().map_or(Ok(()), BlockFiles::notice_changes)?;
                 if state.files.as_ref().is_some_and(|files| files.defect().is_none()) {
-                    let fresh = BlockFiles::open(&*self.disk, &object_path(id), self.stamps())?;
+                    let fresh = BlockFiles::open(&*self.disk, &object_path(id))?;
                     // A failed write of unsynced data is reported to the files that were open.
                     if object.is_clean() || fresh.as_ref().is_none_or(|new| new.defect().is_some())
                     {
@@ -47,7 +47,7 @@ impl ChunkStore {
                     Some(Defect::Headerless) => Replica::Headerless,
                     Some(Defect::Other) => Replica::Unusable,
                     None => {
-                        files.stamp(self.stamps())?;
+                        files.stamp()?;
                         Replica::Usable {
                             sequence: files.truncate_sequence(),
                             length: files.data_bytes(),
@@ -98,7 +98,7 @@ impl ChunkStore {
                 self.index.insert(id);
                 *state = ObjectState::default();
                 object.made();
-                let files = BlockFiles::reset(&*self.disk, &object_path(id), self.stamps())?;
+                let files = BlockFiles::reset(&*self.disk, &object_path(id))?;
                 *state = ObjectState { loaded: true, files: Some(files), purged: false };
                 Ok(())
             })

@@ -53,11 +53,6 @@ impl Local {
         self.run(permits, Some(object.inode), change).await.map(|()| DataOutcome::Done)
     }
 
-    /// See [`ChunkStore::allows_moves`].
-    pub fn allows_moves(&self) -> bool {
-        self.store.allows_moves()
-    }
-
     /// Answers [`SnapshotAction::Fingerprint`].
     pub async fn fingerprint(
         &self,

@@ -77,10 +77,8 @@ impl Saver<'_> {
             self.agree(self.blocks.request.object().shadow(heir.slot), first.start..last.end)
                 .await?;
         }
-        let frees = self.blocks.local().allows_moves();
-        let saving = if frees { Saving::ToFree } else { Saving::Data };
-        let has_copied = self.copy(source, heir, &batch, saving).await?;
-        if let Some(end) = next.filter(|_| frees && has_copied) {
+        let has_copied = self.copy(source, heir, &batch, Saving::ToFree).await?;
+        if let Some(end) = next.filter(|_| has_copied) {
             let _place = self.lock(source, Claim::of_region(offset..end)).await?;
             let action = destruction::free_merged(proof, offset..end);
             self.change(source, &[shadow.own_mark()], action, Bytes::new()).await?;

@@ -63,8 +63,7 @@ impl Saver<'_> {
         match (action, ranges.first()) {
             (_, None) | (DataAction::Space { change: SpaceChange::Allocate, .. }, _) => Ok(()),
             (DataAction::Space { change, .. }, Some(bytes)) => {
-                let frees = *change == SpaceChange::Punch && self.blocks.local().allows_moves();
-                let early = frees.then_some(&marks[..]);
+                let early = (*change == SpaceChange::Punch).then_some(&marks[..]);
                 self.save_data(shadow, bytes.clone(), early).await
             }
             _ => self.save_all(shadow, ranges).await,

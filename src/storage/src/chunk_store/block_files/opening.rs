@@ -34,12 +34,10 @@ fn create_file(disk: &dyn Disk, path: &str) -> Result<File, ChunkError> {
 }
 
 impl BlockFiles {
-    /// Opens the files at `path` (without extension), and creates one that is missing. `None`: both are. `stamps`: new
-    /// headers get the stamp of their owner.
+    /// Opens the files at `path` (without extension), and creates one that is missing. `None`: both are.
     pub(in super::super) fn open(
         disk: &dyn Disk,
         path: &str,
-        stamps: bool,
     ) -> Result<Option<BlockFiles>, ChunkError> {
         let (data_path, sums_path) = (format!("{path}.data"), format!("{path}.sum"));
         let (data, sums) = (open_file(disk, &data_path)?, open_file(disk, &sums_path)?);
@@ -49,7 +47,7 @@ impl BlockFiles {
         let is_complete = data.is_some() && sums.is_some();
         let data = data.map_or_else(|| create_file(disk, &data_path), Ok)?;
         let sums = sums.map_or_else(|| create_file(disk, &sums_path), Ok)?;
-        let mut files = BlockFiles::of(path, data, sums, stamps);
+        let mut files = BlockFiles::of(path, data, sums);
         files.has_new_names = !is_complete;
         files.data_bytes = files.data_size()?;
         files.defect = files.read_header()?;
@@ -60,23 +58,15 @@ impl BlockFiles {
     }
 
     /// Creates the files of an object that has none.
-    pub(in super::super) fn create(
-        disk: &dyn Disk,
-        path: &str,
-        stamps: bool,
-    ) -> Result<BlockFiles, ChunkError> {
-        let mut files = BlockFiles::with_files(disk, path, stamps)?;
+    pub(in super::super) fn create(disk: &dyn Disk, path: &str) -> Result<BlockFiles, ChunkError> {
+        let mut files = BlockFiles::with_files(disk, path)?;
         files.set_truncate_sequence(0)?;
         Ok(files)
     }
 
     /// Returns empty files that are unusable until they get a truncate sequence. That is durable before data is removed.
-    pub(in super::super) fn reset(
-        disk: &dyn Disk,
-        path: &str,
-        stamps: bool,
-    ) -> Result<BlockFiles, ChunkError> {
-        let mut files = BlockFiles::with_files(disk, path, stamps)?;
+    pub(in super::super) fn reset(disk: &dyn Disk, path: &str) -> Result<BlockFiles, ChunkError> {
+        let mut files = BlockFiles::with_files(disk, path)?;
         if files.is_foreign()? {
             files = files.replace(disk)?;
         }
@@ -106,15 +96,15 @@ impl BlockFiles {
         self.handles().sync_sums()?;
         disk.rename(&new, &sums).map_err(ChunkError::from_io("rename", &new))?;
         disk.remove(&data).map_err(ChunkError::from_io("remove", &data))?;
-        BlockFiles::with_files(disk, &self.path, self.stamps)
+        BlockFiles::with_files(disk, &self.path)
     }
 
-    fn with_files(disk: &dyn Disk, path: &str, stamps: bool) -> Result<BlockFiles, ChunkError> {
+    fn with_files(disk: &dyn Disk, path: &str) -> Result<BlockFiles, ChunkError> {
         let data = create_file(disk, &format!("{path}.data"))?;
-        Ok(BlockFiles::of(path, data, create_file(disk, &format!("{path}.sum"))?, stamps))
+        Ok(BlockFiles::of(path, data, create_file(disk, &format!("{path}.sum"))?))
     }
 
-    fn of(path: &str, data: File, sums: File, stamps: bool) -> BlockFiles {
+    fn of(path: &str, data: File, sums: File) -> BlockFiles {
         let number = path.rsplit('/').next().and_then(|name| name.split('.').next());
         let inode = number.and_then(|number| u64::from_str_radix(number, 16).ok());
         BlockFiles {
@@ -126,7 +116,6 @@ impl BlockFiles {
             header_lock: Arc::default(),
             shadow: inode.map(InodeId).filter(|inode| inode.is_shadow()),
             defect: None,
-            stamps,
             has_new_names: true,
             counts: Mutex::default(),
             stream: 0..0,
@@ -196,12 +185,8 @@ impl BlockFiles {
         self.has_new_names
     }
 
-    /// Adds the stamp of the owner if the header lacks it, and `stamps` is set. A full disk is no error.
-    pub(in super::super) fn stamp(&mut self, stamps: bool) -> Result<(), ChunkError> {
-        self.stamps = stamps;
-        if !stamps {
-            return Ok(());
-        }
+    /// Adds the stamp of the owner if the header lacks it. A full disk is no error.
+    pub(in super::super) fn stamp(&mut self) -> Result<(), ChunkError> {
         let mut found = Vec::new();
         let read = self.sums.read_into(&mut found, HEADER_USED as u64, STAMP_BYTES);
         read.map_err(self.sums_failed("read"))?;
@@ -216,7 +201,7 @@ impl BlockFiles {
 
     pub(super) fn write_header(&self, header: Header) -> Result<(), ChunkError> {
         let mut bytes = header.encode().to_vec();
-        bytes.extend(self.stamps.then(|| owner_stamp(&self.path)).into_iter().flatten());
+        bytes.extend(owner_stamp(&self.path));
         self.write_head(&bytes)
     }
 

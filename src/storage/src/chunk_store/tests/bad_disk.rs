@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use ministry_types::Timestamp;
-use ministry_types::format::FeatureLevel;
 use ministry_types::stores::Replica;
 
 use super::*;
@@ -20,9 +19,7 @@ fn file(disk: &MemoryDisk, id: ObjectId, ending: &str) -> Arc<dyn DiskFile> {
 
 fn open_as(disk: &MemoryDisk, process: u64) -> ChunkStore {
     let options = ChunkStoreOptions { process: Incarnation(process), ..OPTIONS };
-    let store = ChunkStore::open(Arc::new(disk.clone()), options).unwrap();
-    store.set_level(FeatureLevel::STORE_GENERATIONS);
-    store
+    ChunkStore::open(Arc::new(disk.clone()), options).unwrap()
 }
 
 /// Returns a store with two objects at rest.
@@ -147,16 +144,6 @@ fn an_older_copy_of_a_store_has_a_lower_generation_and_ends_a_running_process() 
 }
 
 #[test]
-fn below_level_3_no_generation_is_stored() {
-    let disk = MemoryDisk::default();
-    let store = open(&disk);
-    store.write(OBJECT, 0, b"data", None, &[]).unwrap();
-    store.witness(Incarnation(77), 5);
-    assert_eq!(store.advance(), Ok(0));
-    assert!(!disk.exists("generations").unwrap());
-}
-
-#[test]
 fn a_store_without_its_intent_log_claims_no_earlier_process() {
     let disk = MemoryDisk::default();
     drop(filled(&disk));
@@ -193,9 +180,6 @@ fn a_list_of_regions_is_read_whole_or_not_at_all() {
     let (disk, list) = (MemoryDisk::default(), RegionList::Dirty);
     let regions =
         UncertainRegions { objects: vec![(OBJECT, 1..9), (OTHER, 0..7)], inodes: vec![3..4, 8..9] };
-    let old = ChunkStore::open(Arc::new(disk.clone()), OPTIONS).unwrap();
-    old.set_regions(list, Some(regions.clone())).unwrap();
-    assert!(!disk.exists("dirty").unwrap(), "stored below level 3");
     open_as(&disk, 2).set_regions(list, Some(regions.clone())).unwrap();
     disk.crash(None);
     assert_eq!(open_as(&disk, 3).regions(list), Some(regions));

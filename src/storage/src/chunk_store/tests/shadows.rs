@@ -1,6 +1,5 @@
 //! The blocks of shadows.
 
-use ministry_types::format::FeatureLevel;
 use ministry_types::shadows::{NOTICE_SIZE, Shadow};
 
 use super::*;
@@ -81,7 +80,6 @@ fn many_moves_leave_most_of_the_reserve() {
     let shadow = Shadow { sequence: 2, slot: 0, end: BLOCK };
     let (disk, marks) = (MemoryDisk::default(), [shadow.mark(), mark(3, NOTICE_SIZE), mark(4, 0)]);
     let store = open(&disk);
-    store.set_level(FeatureLevel::FREEING_CUTS);
     for inode in 0..100 {
         store.write(object(inode), 0, &pattern(BLOCK_BYTES, 1), None, MARKS).unwrap();
     }
