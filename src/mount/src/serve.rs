@@ -82,7 +82,10 @@ async fn serve(
     let mut found = None;
     if held.is_none() {
         let why = async |_| contact.no_minister(&plan.source.path).await;
-        (options.root, found) = patience.repeat(|| find_root(&client, plan), why).await?;
+        (options.root, found) = tokio::select! {
+            root = patience.repeat(|| find_root(&client, plan), why) => root?,
+            reason = client.outdated_cluster() => return Err(Failure::text(Kind::Failed, reason)),
+        };
         // Another command may have waited beside this one.
         place::refuse_second_mount(&options.mount_point)?;
     }

@@ -185,6 +185,12 @@ impl Client {
         Client::start(seeds.to_vec(), config, |setup| Arc::new(setup.path())).await
     }
 
+    /// Waits until a call finds that the cluster is too old for this client, and returns the reason.
+    #[doc(hidden)]
+    pub async fn outdated_cluster(&self) -> &str {
+        self.core.sessions.outdated_cluster.reason().await
+    }
+
     /// Replaces the seeds, so that the client finds a cluster whose nodes have all moved.
     pub fn set_seeds(&self, seeds: &[Address]) {
         self.core.sessions.ministries.maps.set_seeds(seeds.to_vec());

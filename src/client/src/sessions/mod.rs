@@ -18,6 +18,7 @@ mod keeper;
 mod lingering;
 mod notices;
 mod orphan_check;
+mod outdated_cluster;
 mod read_renewals;
 mod recalls;
 mod reclaim;
@@ -36,6 +37,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, OPERATION_TIMEOUT, SETTLE_INTERVAL};
 use ministry_types::{FsError, MinistryId, SessionId};
 use ministry_wire::minister::UnloggedWrite;
@@ -66,6 +68,7 @@ pub(crate) struct Sessions {
     closed: CancellationToken,
     table: Mutex<BTreeMap<MinistryId, Arc<Session>>>,
     leases: Arc<SessionLeases>,
+    pub outdated_cluster: outdated_cluster::OutdatedCluster,
     predecessors: succession::Predecessors,
     caching: Caching,
     outlasts_outages: AtomicBool,
@@ -90,6 +93,7 @@ impl Sessions {
         Arc::new(Sessions {
             changed: Notify::new(),
             closed: CancellationToken::new(),
+            outdated_cluster: Default::default(),
             table: Mutex::default(),
             predecessors: Default::default(),
             outlasts_outages: AtomicBool::new(false),
@@ -361,6 +365,10 @@ impl Sessions {
                 client.open_session(context, ministry, id).await
             });
             match attempt.await {
+                Attempt::Done(reply) if reply.level < FeatureLevel::SERVED_MIN => {
+                    self.outdated_cluster.note(reply.level);
+                    self.ministries.after_refusal(Refused::NobodyKnown, backoff).await;
+                }
                 Attempt::Done(reply) => {
                     tracing::debug!(%ministry, session = %id, "session opened");
                     self.leases.opened(id, sent, reply.lives_for);

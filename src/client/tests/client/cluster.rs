@@ -17,6 +17,7 @@ use ministry_namespace::{Command, CommandReply, Namespace, Overlay};
 use ministry_transport::{
     Incoming, PeerIdentity, Revocations, Security, Server, Service, Subject, serve,
 };
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{
     ClusterMap, MinistryCondition, MinistryEntry, NodeCondition, NodeEntry, NodeProfile,
 };
@@ -126,6 +127,7 @@ struct Inner {
     refuses_reclaim: AtomicBool,
     requests_for_recalls: AtomicUsize,
     clock: Mutex<i64>,
+    level: Mutex<FeatureLevel>,
     servers: Mutex<Vec<AbortOnDropHandle<()>>>,
     clients: Mutex<u64>,
     machines: Arc<MachineClock>,
@@ -169,6 +171,7 @@ impl Cluster {
             refuses_reclaim: AtomicBool::new(false),
             requests_for_recalls: AtomicUsize::new(0),
             clock: Mutex::new(1_000),
+            level: Mutex::new(FeatureLevel::SERVED_MIN),
             servers: Mutex::default(),
             clients: Mutex::default(),
             machines: Arc::new(MachineClock {
@@ -261,6 +264,11 @@ impl Cluster {
     /// Publishes a new owner in the map.
     pub fn publish_owner(&self, inode: InodeId, owner: MinistryId) {
         self.assign(&InodeSet::of([inode]), owner);
+    }
+
+    /// Sets the feature level that ministers announce.
+    pub fn announce_level(&self, level: FeatureLevel) {
+        *self.inner.level.lock() = level;
     }
 
     /// From now on this node, or none, answers as president.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ministry_client::{BootClock, Caching, Client, ClientConfig, ConnectError, NewObject};
 use ministry_transport::{PeerIdentity, Security, Subject};
+use ministry_types::format::FeatureLevel;
 use ministry_types::{ClientId, ClusterId, FsError, InodeId, MinistryId};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -175,4 +176,15 @@ async fn batches_of_a_migration_do_not_reset_the_backoff() {
     }
     let attempts = 300 - cluster.faults_left();
     assert!((5..15).contains(&attempts), "{attempts} attempts in a second");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_below_the_level_of_the_last_release_is_not_used_until_it_is_finalized() {
+    let cluster = Cluster::start();
+    cluster.announce_level(FeatureLevel(3));
+    let (client, _) = cluster.client().await;
+    assert_eq!(client.getattr(&root(), ROOT).await, Err(FsError::TimedOut));
+    assert!(client.outdated_cluster().await.contains("upgrade finalize"));
+    cluster.announce_level(FeatureLevel::SERVED_MIN);
+    client.getattr(&root(), ROOT).await.unwrap();
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ministry_namespace::{Command, CommandReply, QueryRefusal};
 use ministry_types::capabilities::Capability;
-use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::locks::LockProgress;
@@ -63,7 +62,7 @@ impl Node {
         let orphans =
             replica.rules.orphans_awaiting(&replica.state, session, InodeId(0), 100).unwrap();
         KeepAliveReply {
-            level: FeatureLevel::SERVED_MIN,
+            level: *self.cluster.inner.level.lock(),
             epoch: replica.epoch,
             orphans,
             queued: Default::default(),
