@@ -68,9 +68,9 @@ setting() {
     sed -n "s/^$1=//p" "$STATE/settings" 2>/dev/null || true
 }
 
-# Succeeds if the ministryctl in this folder can start and stop a local cluster. That of release 0.2.0 cannot.
-manages_clusters() {
-    [[ -n "$1" ]] && "$1/ministryctl" local --help >/dev/null 2>&1
+# Succeeds if this folder has a ministryctl.
+has_ministryctl() {
+    [[ -n "$1" && -x "$1/ministryctl" ]]
 }
 
 # Succeeds if the cluster is that of the user who has typed `sudo` before this script. One that root has, or that is to be in a

@@ -281,7 +281,8 @@ fn metrics_page() -> String {
             metric.name,
             metric.kind.word(),
             metric.unit.as_str(),
-            metric.labels.join(", "),
+            // The label `door` only repeats `service`.
+            metric.labels.join(", ").replace(", door", ""),
             metric.stability.word(),
             metric.help,
         ));

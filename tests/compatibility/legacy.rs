@@ -145,17 +145,3 @@ fn a_folder_that_cannot_be_converted_keeps_its_format() {
     fs::write(data.join("state/CURRENT"), "damaged").unwrap();
     refused(&[], "state");
 }
-
-#[test]
-#[expect(deprecated, unused_imports)]
-fn the_old_rust_names_remain() {
-    use ministry_client::data::{DataFailure, DataPath};
-    use ministry_client::locks::{LockRequest, WaitFor};
-    use ministry_client::{Client, Epoch, Incarnation, NodeId, PlacementGroup, files, whole};
-
-    let _: fn(&Client, u64) -> bool = Client::locks_lost;
-    assert_eq!(ministry_transport::Door::Client, ministry_wire::hello::Door::Client);
-    let members = [2, 1].map(|number| (NodeId([number; 32]), Incarnation(1)));
-    let group = PlacementGroup::new(Epoch(1), members.into()).unwrap();
-    assert_eq!(group.master(), Some(NodeId([2; 32])));
-}

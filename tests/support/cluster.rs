@@ -313,8 +313,7 @@ impl Cluster {
             (&self.top.join("mounts").join(number.to_string()), options),
             &identity,
             &self.top.join("log").join(format!("mount-{number}.log")),
-            // Release bdb654a lacks the option.
-            self.threads.filter(|_| self.binaries == binaries()),
+            self.threads,
         );
         self.mounts.push(mount);
         number

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use ministry_transport::CallError;
 use ministry_types::NodeId;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -59,8 +58,7 @@ async fn read(calls: &NodeCalls, node: NodeId) -> (NodeId, Option<Reading>) {
     let asked = Instant::now();
     let reading = match calls.time(node).await {
         // After a pause of this process, it is unknown when the other clock was read.
-        Ok(time) if asked.elapsed() <= ATTEMPT_TIMEOUT => Some(Some((time, Instant::now()))),
-        Err(CallError::Unsendable { .. }) => Some(None),
+        Ok(time) if asked.elapsed() <= ATTEMPT_TIMEOUT => Some((time, Instant::now())),
         Ok(_) | Err(_) => None,
     };
     (node, reading)

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::{ColdCensus, TierId};
@@ -64,8 +63,7 @@ async fn bucket_failures(
     }
     let request =
         |client: NodeClient, context| async move { client.bucket_failures(context).await };
-    let asked =
-        source.calls.call_since(WIRE_VERSION_OF_LEVEL_4, node, ATTEMPT_TIMEOUT / 2, request);
+    let asked = source.calls.call(node, ATTEMPT_TIMEOUT / 2, request);
     (node, asked.await.unwrap_or_default())
 }
 
@@ -86,5 +84,5 @@ async fn part(
     }
     let request =
         |client: NodeClient, context| async move { client.cold_census(context, ministry).await };
-    calls.call_since(WIRE_VERSION_OF_LEVEL_4, minister?, ATTEMPT_TIMEOUT / 2, request).await.ok()?
+    calls.call(minister?, ATTEMPT_TIMEOUT / 2, request).await.ok()?
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ministry_transport::Incoming;
 use ministry_types::Timestamp;
-use ministry_types::format::{FeatureLevel, WIRE_VERSION_OF_LEVEL_4};
+use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::hello::Subject;
 use ministry_wire::levels::ClientVersion;
@@ -148,7 +148,7 @@ impl Contacts {
 
     /// Sends contacts to the president. Returns whether the register has them.
     pub async fn report(&self, contacts: Vec<Contact>) -> bool {
-        let Some(president) = self.log.president().filter(|_| self.log.government().has_register())
+        let Some(president) = self.log.president().filter(|_| self.log.government().is_founded())
         else {
             return false;
         };
@@ -158,16 +158,12 @@ impl Contacts {
         let request = |client: NodeClient, context| async move {
             client.report_contacts(context, contacts).await
         };
-        let reported =
-            self.calls.call_since(WIRE_VERSION_OF_LEVEL_4, president, ATTEMPT_TIMEOUT, request);
+        let reported = self.calls.call(president, ATTEMPT_TIMEOUT, request);
         reported.await.unwrap_or(false)
     }
 
     /// Reports urgent contacts at once, and all others once in [`REPORT_INTERVAL`]. Cancel safe.
     pub async fn run(self: Arc<Self>) {
-        if self.log.routing().wait_for(|map| map.level >= FeatureLevel::REGISTER).await.is_err() {
-            return;
-        }
         let mut due = Instant::now() + REPORT_INTERVAL;
         loop {
             let mut least = News::Urgent;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ministry_transport::{Service, Target};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::NodeCondition;
 use ministry_types::quota::Usage;
 use ministry_types::volumes::{Volume, VolumeId, Volumes};
@@ -110,7 +109,7 @@ async fn snapshot_bytes(source: &StatusSource, node: NodeId) -> Option<u64> {
         return source.snapshot_space.bytes().await;
     }
     let request = |client: NodeClient, context| async move { client.snapshot_bytes(context).await };
-    source.calls.call_since(WIRE_VERSION_OF_LEVEL_4, node, PATIENCE, request).await.ok()?
+    source.calls.call(node, PATIENCE, request).await.ok()?
 }
 
 async fn report(
@@ -160,10 +159,7 @@ pub(crate) async fn mounts(source: &StatusSource) -> (Vec<Connection>, bool) {
         let request =
             |client: AdminClient, context| async move { client.connections(context).await };
         let peers = &source.calls.peers;
-        peers
-            .call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, PATIENCE, request)
-            .await
-            .ok()
+        peers.call(target, Service::Admin, PATIENCE, request).await.ok()
     };
     let answers = join_all(ministers.into_iter().map(ask)).await;
     let is_complete = answers.iter().all(Option::is_some);

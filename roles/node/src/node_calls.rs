@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::check::{BATCH, Probe, Probed};
-use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3};
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
 use ministry_types::migration::Survey;
@@ -48,15 +47,10 @@ pub struct NodeCalls {
 }
 
 impl NodeCalls {
-    /// Reads the clock of another node. [`CallError::Unsendable`]: it is of an older release.
+    /// Reads the clock of another node.
     pub async fn time(&self, to: NodeId) -> Result<Timestamp, CallError> {
-        self.call_since(
-            WIRE_VERSION_OF_LEVEL_3,
-            to,
-            ATTEMPT_TIMEOUT,
-            |client, context| async move { client.time(context).await },
-        )
-        .await
+        self.call(to, ATTEMPT_TIMEOUT, |client, context| async move { client.time(context).await })
+            .await
     }
 
     /// Makes a minister count what a migration would move.
@@ -148,24 +142,11 @@ impl NodeCalls {
         limit: Duration,
         request: impl FnOnce(NodeClient, Context) -> F,
     ) -> Result<R, CallError> {
-        self.call_since(WIRE_VERSION_MIN, to, limit, request).await
-    }
-
-    /// As [`NodeCalls::call`], for a request that older nodes lack.
-    pub async fn call_since<R, F: Future<Output = Result<R, RpcError>>>(
-        &self,
-        wire_version: u32,
-        to: NodeId,
-        limit: Duration,
-        request: impl FnOnce(NodeClient, Context) -> F,
-    ) -> Result<R, CallError> {
         let Some(address) = self.map.borrow().address(to) else {
             let target = Target::node(to, SocketAddr::from(([0, 0, 0, 0], 0)));
             return Err(CallError::NoConnection { target, after: limit });
         };
-        self.peers
-            .call_since(wire_version, Target::node(to, address), Service::Node, limit, request)
-            .await
+        self.peers.call(Target::node(to, address), Service::Node, limit, request).await
     }
 }
 
@@ -196,14 +177,9 @@ impl Nodes for NodeCalls {
             if to == self.me {
                 return Ok(self.reporter.checkup(ended, large).await);
             }
-            self.call_since(
-                WIRE_VERSION_OF_LEVEL_3,
-                to,
-                ATTEMPT_TIMEOUT,
-                |client, context| async move {
-                    client.checkup(context, ended.clone(), large.clone()).await
-                },
-            )
+            self.call(to, ATTEMPT_TIMEOUT, |client, context| async move {
+                client.checkup(context, ended.clone(), large.clone()).await
+            })
             .await
         })
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use futures::FutureExt;
 use ministry_transport::{CallError, Peers, Service, Target};
 use ministry_types::check::Probed;
-use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_4};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::shadows::Shadow;
@@ -37,7 +36,7 @@ pub fn ledger(peers: Peers, map: watch::Receiver<Arc<ClusterMap>>) -> Ledger {
         async move {
             let owner = owner?;
             let ministry = owner.ministry;
-            let asked = owner.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
+            let asked = owner.call(|node, context| async move {
                 node.cold_ledger(context, ministry, request).await
             });
             asked.await.ok()?.ok()
@@ -64,27 +63,22 @@ impl Owner {
     async fn file(&self, inode: InodeId) -> Option<Registered> {
         let ministry = self.ministry;
         // Before the probe, because the announcement ends when the file gets its content.
-        let announced = self.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
-            node.is_announced(context, ministry, inode).await
-        });
-        let if_absent = match announced.await {
-            Ok(Ok(true)) => return Some(Registered::Pending),
-            Ok(Ok(false)) => Registered::Removed,
-            // To wait for an old minister would stop a rolling upgrade.
-            Err(CallError::Unsendable { .. }) => Registered::RemovedOrStaged,
-            Ok(Err(_)) | Err(_) => return None,
-        };
-        let probed = self.call(WIRE_VERSION_MIN, |node, context| async move {
+        let announced = self
+            .call(|node, context| async move { node.is_announced(context, ministry, inode).await });
+        if announced.await.ok()?.ok()? {
+            return Some(Registered::Pending);
+        }
+        let probed = self.call(|node, context| async move {
             node.volume_task(context, ministry, VolumeTask::Probe(vec![inode])).await
         });
         let TaskReply::Probed(mut found) = probed.await.ok()?.ok()? else { return None };
         let logged = match found.pop()? {
-            Probed::Absent => return Some(if_absent),
+            Probed::Absent => return Some(Registered::Removed),
             Probed::Found(facts) => facts.truncate_sequence,
             Probed::Unknown | Probed::Unreadable => return None,
         };
         // Only the probe is linearizable, and only the attributes have the marks.
-        let read = self.call(WIRE_VERSION_MIN, |node, context| async move {
+        let read = self.call(|node, context| async move {
             node.attributes(context, ministry, vec![inode]).await
         });
         let layout = read.await.ok()?.pop()?.layout;
@@ -96,23 +90,18 @@ impl Owner {
 
     async fn shadow(&self, number: InodeId) -> Option<Registered> {
         let (ministry, file) = (self.ministry, number.file());
-        let listed = self.call(WIRE_VERSION_OF_LEVEL_4, |node, context| async move {
-            node.shadows(context, ministry, file).await
-        });
+        let listed =
+            self.call(|node, context| async move { node.shadows(context, ministry, file).await });
         let is_meant = |shadow: &Shadow| file.shadow(shadow.slot) == number;
-        let found = match listed.await {
-            Err(CallError::Unsendable { .. }) => return Some(Registered::Unknown),
-            listed => listed.ok()?.ok()?.into_iter().find(is_meant),
-        };
+        let found = listed.await.ok()?.ok()?.into_iter().find(is_meant);
         Some(found.map_or(Registered::Removed, |of| Registered::Exists(vec![of.own_mark()])))
     }
 
     async fn call<R, F: Future<Output = Result<R, RpcError>>>(
         &self,
-        wire_version: u32,
         request: impl FnOnce(NodeClient, Context) -> F,
     ) -> Result<R, CallError> {
         let Owner { peers, minister, .. } = self;
-        peers.call_since(wire_version, *minister, Service::Node, ATTEMPT_TIMEOUT, request).await
+        peers.call(*minister, Service::Node, ATTEMPT_TIMEOUT, request).await
     }
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use ministry_transport::{Authority, Security};
 use ministry_types::NodeId;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::authority::Phase;
@@ -122,10 +121,7 @@ impl Rotator {
             }
             let request =
                 |client: NodeClient, context| async move { client.rotation_step(context).await };
-            self.calls
-                .call_since(WIRE_VERSION_OF_LEVEL_4, node, ATTEMPT_TIMEOUT, request)
-                .await
-                .ok()
+            self.calls.call(node, ATTEMPT_TIMEOUT, request).await.ok()
         };
         let steps = join_all(Vec::from_iter(alive.iter().copied().map(ask))).await;
         steps.iter().all(|step| *step >= Some(government.rotation().step)).then_some(alive)

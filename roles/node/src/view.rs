@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 use ministry_raft::StateError;
 use ministry_transport::{Service, Target};
 use ministry_types::LogIndex;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::government::Event;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, HISTORY_MAX};
 use ministry_wire::admin::{AdminClient, Status};
@@ -49,13 +48,7 @@ impl NodeView {
             let request = |client: AdminClient, context| async move {
                 tokio::try_join!(client.status(context), client.health(context))
             };
-            let asked = source.calls.peers.call_since(
-                WIRE_VERSION_OF_LEVEL_3,
-                target,
-                Service::Admin,
-                PATIENCE,
-                request,
-            );
+            let asked = source.calls.peers.call(target, Service::Admin, PATIENCE, request);
             if let Ok(answer) = asked.await {
                 return Some(answer);
             }

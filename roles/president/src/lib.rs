@@ -28,7 +28,9 @@ pub use act::control_loop::run_when_elected;
 pub use act::nodes::{Answered, Nodes};
 pub use act::snapshots::SnapshotManager;
 pub use act::volumes::VolumeManager;
+pub use observe::checkups::LastCheckup;
 pub use observe::failure_detector;
+pub use observe::stores::ended_processes;
 pub use observe::view::{Decision, Doubts, LastReport, LastReports, Vacancy, View};
 pub use plan::balance::Balancer;
 pub use plan::{

@@ -23,10 +23,12 @@ use ministry_types::government::{Event, MinistryCondition, NodeCondition, NodePr
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
 use ministry_types::placement::PlacementGroup;
 use ministry_types::settings::RecoverySettings;
+use ministry_types::stores::StoreHistory;
 use ministry_types::{
     ClusterId, Epoch, GroupId, Incarnation, InodeId, LogIndex, LogPosition, MinistryId, NodeId,
     PgId, Term, Timestamp,
 };
+use ministry_wire::checkup::Checkup;
 use ministry_wire::node::{
     DiskReport, GroupReport, LeaderReport, NodeReport, Offer, StorageReport,
 };
@@ -35,7 +37,9 @@ use tokio::time::Instant;
 use super::observe::failure_detector::FailureDetector;
 use super::observe::vacancies::Vacancies;
 use super::plan::placement;
-use super::{Decision, Doubts, LastReport, LastReports, Vacancy, View, plan, plan_data};
+use super::{
+    Decision, Doubts, LastCheckup, LastReport, LastReports, Vacancy, View, plan, plan_data,
+};
 
 fn node(i: u8) -> NodeId {
     NodeId([i; 32])
@@ -104,7 +108,7 @@ impl World {
 
     fn answer(&mut self, i: u8, groups: Vec<GroupReport>) {
         let checkup =
-            self.last_reports.remove(&node(i)).map(|last| last.checkup).unwrap_or_default();
+            self.last_reports.remove(&node(i)).map_or_else(intact_store, |last| last.checkup);
         let last =
             LastReport { report: Some(report(i, groups).into()), silence: Duration::ZERO, checkup };
         self.last_reports.insert(node(i), last);
@@ -189,6 +193,20 @@ impl LastReport {
     fn report_mut(&mut self) -> Option<&mut NodeReport> {
         self.report.as_mut().map(std::sync::Arc::make_mut)
     }
+}
+
+/// Returns the checkup of a node whose store has all that any process in these tests has synced.
+fn intact_store() -> LastCheckup {
+    let asked = BTreeSet::from_iter((0..1000).map(Incarnation));
+    let processes = asked.iter().map(|process| (*process, 0)).collect();
+    let checkup = Checkup {
+        incarnation: Incarnation(1),
+        health: Default::default(),
+        history: StoreHistory { processes, ..Default::default() },
+        state_bytes: Default::default(),
+        load: Default::default(),
+    };
+    LastCheckup::Done { asked: asked.into(), checkup: checkup.into() }
 }
 
 fn report(i: u8, groups: Vec<GroupReport>) -> NodeReport {

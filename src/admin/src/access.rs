@@ -19,7 +19,6 @@ use ministry_transport::{
     CallError, ConnectError, Dialer, Identity, Peers, Renewal, Revocations, Role, Security,
     Service, Target, TcpConnector,
 };
-use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{Address, NodeId};
@@ -199,31 +198,15 @@ impl Access {
         F: Fn(AdminClient, Context) -> Fut,
         Fut: Future<Output = Result<R, RpcError>>,
     {
-        let answers = self.ask_all_since(WIRE_VERSION_MIN, map, request).await;
-        answers.into_iter().map(|(node, answer)| (node, answer.ok())).collect()
-    }
-
-    /// As [`Access::ask_all`], for a request that needs this wire version. It is not sent to older nodes.
-    pub async fn ask_all_since<R, F, Fut>(
-        &self,
-        wire_version: u32,
-        map: &ClusterMap,
-        request: F,
-    ) -> BTreeMap<NodeId, Result<R, CallError>>
-    where
-        F: Fn(AdminClient, Context) -> Fut,
-        Fut: Future<Output = Result<R, RpcError>>,
-    {
         let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
         let asked = alive.map(async |(node, entry)| {
-            let answer = self.peers.call_since(
-                wire_version,
+            let answer = self.peers.call(
                 Target::node(*node, entry.profile.address),
                 Service::Admin,
                 self.limit(),
                 &request,
             );
-            (*node, answer.await)
+            (*node, answer.await.ok())
         });
         join_all(asked).await.into_iter().collect()
     }

@@ -11,16 +11,14 @@
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use ministry_client::Client;
 use ministry_fuse::mount_table::{self, MountEntry};
 use ministry_types::coordination::ID_XATTR;
-use ministry_types::snapshots::SNAPSHOTS_DIRECTORY;
 use ministry_types::text::{PathText, from_bytes, printable};
-use ministry_types::{Caller, ClusterId, FileKind, FsError, InodeId, Timestamp};
+use ministry_types::{Caller, ClusterId, FileKind, FsError, InodeId};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -62,11 +60,6 @@ enum Start {
     Root,
     /// A mount shows this directory.
     Shown(ClusterId, InodeId),
-    /// A mount of an earlier release does not say what it shows here. The table of mounts suggests `inside`.
-    Unnamed {
-        local: PathBuf,
-        inside: PathBuf,
-    },
 }
 
 /// Returns the path of an argument of the form `:/PATH`.
@@ -165,9 +158,6 @@ impl Argument {
                 )));
             }
             Start::Shown(_, inode) => self.path_of(client, caller, *inode).await?,
-            Start::Unnamed { local, inside } => {
-                self.verified(client, caller, local, inside).await?
-            }
         };
         self.follow_links(client, caller, start).await
     }
@@ -191,42 +181,6 @@ impl Argument {
                 }
                 found => return found.map_err(|error| self.explain(error)),
             }
-        }
-    }
-
-    /// Returns `inside` if the mount shows that directory at `local`, before and after the cluster is asked. Two clusters
-    /// give out the same numbers, so the times must fit too.
-    async fn verified(
-        &self,
-        client: &Client,
-        caller: &Caller,
-        local: &Path,
-        inside: &Path,
-    ) -> Result<PathBuf, Failure> {
-        let seen = || {
-            let found = local.metadata()?;
-            io::Result::Ok((
-                InodeId(found.ino()),
-                Timestamp::new(found.ctime(), found.ctime_nsec() as u32),
-            ))
-        };
-        let ((inode, before), found) =
-            (seen()?, client.resolve(caller, inside.as_os_str().as_bytes()).await);
-        let after = seen()?.1;
-        match found {
-            // The root of each mount has the number 1.
-            Ok(found)
-                if [found.inode, InodeId::ROOT].contains(&inode)
-                    && (before..=after).contains(&found.ctime) =>
-            {
-                Ok(inside.to_owned())
-            }
-            Ok(_) | Err(FsError::NotFound | FsError::NotDirectory) => Err(usage(format!(
-                "{} is not {} of this cluster, and its mount is too old to say what it is: {ADVICE}",
-                local.text(),
-                inside.text()
-            ))),
-            Err(error) => Err(self.explain(error)),
         }
     }
 
@@ -330,18 +284,18 @@ fn through_mounts(path: &Path, last: Last) -> io::Result<Option<(Start, PathBuf)
         local = next;
         rest.next();
     }
-    let Some(inside) = suggested(&local, &mounts) else { return Ok(None) };
+    if mount_of(&local, &mounts).is_none() {
+        return Ok(None);
+    }
     let mut value = [0; 128];
     let start = match rustix::fs::getxattr(&local, ID_XATTR, &mut value) {
         Ok(length) => {
             shown(&value[..length]).ok_or_else(|| io::Error::other("it has no valid id"))?
         }
-        Err(Errno::NODATA | Errno::NOTSUP)
-            if names(&inside).any(|name| name == SNAPSHOTS_DIRECTORY) =>
-        {
+        // Only the directories of snapshots have no id.
+        Err(Errno::NODATA | Errno::NOTSUP) => {
             return Err(io::Error::other("it is in a snapshot, and commands need the live path"));
         }
-        Err(Errno::NODATA | Errno::NOTSUP) => Start::Unnamed { local, inside },
         Err(error) => return Err(error.into()),
     };
     Ok(Some((start, rest.as_path().to_owned())))

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_wire::authority::{AuthorityStatus, RotationRequest};
 use ministry_wire::hello::Subject;
 use ministry_wire::register::Sighting;
@@ -13,7 +12,7 @@ use crate::{Access, Failure, Kind};
 
 const POLL: Duration = Duration::from_millis(100);
 
-/// Returns the state of the authority. The caller has checked the feature level, as for all functions here.
+/// Returns the state of the authority.
 pub async fn status(access: &mut Access) -> Result<AuthorityStatus, Failure> {
     access
         .change(Repeat::Harmless, |client, context| async move { client.authority(context).await })
@@ -66,9 +65,8 @@ pub async fn admit(access: &mut Access, subject: Subject) -> Result<(), Failure>
 /// Returns the callers that nodes have refused lately as unknown or blocked, the oldest first. Several nodes can name one.
 pub async fn strangers(access: &mut Access) -> Result<Vec<(Subject, Sighting)>, Failure> {
     let map = access.status().await?.map;
-    let asked = access.ask_all_since(WIRE_VERSION_OF_LEVEL_4, &map, |client, context| async move {
-        client.strangers(context).await
-    });
+    let asked =
+        access.ask_all(&map, |client, context| async move { client.strangers(context).await });
     let mut all = Vec::from_iter(asked.await.into_values().flatten().flatten());
     all.sort_by_key(|(_, seen)| seen.time);
     Ok(all)

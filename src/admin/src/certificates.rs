@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use anyhow::anyhow;
 use ministry_types::ClientId;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::text::printable;
 use ministry_wire::hello::{Role, Subject};
 use ministry_wire::register::{Connection, Registered};
 
 use crate::access::Repeat;
-use crate::{Access, Failure, Kind, retention};
+use crate::{Access, Failure, Kind};
 
 /// Two ids that agree in so many of their 32 digits are similar. By chance they agree in two.
 const SIMILAR_DIGITS: usize = 12;
@@ -23,23 +22,19 @@ pub fn id_of(row: &Registered) -> Option<ClientId> {
     }
 }
 
-/// Returns the register. `None`: the cluster is below feature level 4.
-pub async fn read(access: &mut Access) -> Result<Option<Vec<Registered>>, Failure> {
-    if !retention::is_supported(access).await? {
-        return Ok(None);
-    }
+/// Returns the register.
+pub async fn read(access: &mut Access) -> Result<Vec<Registered>, Failure> {
     let asked = access.change(Repeat::Harmless, |client, context| async move {
         client.certificates(context).await
     });
-    Box::pin(asked).await.map(Some)
+    Box::pin(asked).await
 }
 
 /// Returns the programs that use files, as far as the nodes answer.
 pub async fn connections(access: &mut Access) -> Result<Vec<Connection>, Failure> {
     let map = access.status().await?.map;
-    let asked = access.ask_all_since(WIRE_VERSION_OF_LEVEL_4, &map, |client, context| async move {
-        client.connections(context).await
-    });
+    let asked =
+        access.ask_all(&map, |client, context| async move { client.connections(context).await });
     Ok(asked.await.into_values().flatten().flatten().collect())
 }
 

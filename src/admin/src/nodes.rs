@@ -5,9 +5,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use anyhow::anyhow;
 use futures::future::try_join_all;
-use ministry_transport::{CallError, Service, Target};
+use ministry_transport::{Service, Target};
 use ministry_types::NodeId;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::{NodeCondition, NodeEntry};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::admin::{AdminClient, Status};
@@ -22,17 +21,16 @@ const ID_DIGITS: usize = 8;
 /// The names of the nodes' machines.
 pub type Hosts = BTreeMap<NodeId, String>;
 
-/// Asks the node that has given the status. One of an older release knows none.
+/// Asks the node that has given the status.
 pub async fn hosts(access: &Access, status: &Status) -> Hosts {
     let Some(address) = status.map.address(status.node) else { return Hosts::new() };
     let request = |client: AdminClient, context| async move { client.hosts(context).await };
     let (peers, target) = (access.peers(), Target::node(status.node, address));
-    let asked =
-        peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, ATTEMPT_TIMEOUT, request);
+    let asked = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request);
     asked.await.unwrap_or_default()
 }
 
-/// Asks the node that has given the status which links a failover without this node would lack. An older release tries none.
+/// Asks the node that has given the status which links a failover without this node would lack.
 pub async fn cut_links(
     access: &Access,
     status: &Status,
@@ -42,13 +40,8 @@ pub async fn cut_links(
     let request =
         |client: AdminClient, context| async move { client.cut_links(context, without).await };
     let (peers, target) = (access.peers(), Target::node(status.node, address));
-    match peers
-        .call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, ATTEMPT_TIMEOUT, request)
-        .await
-    {
-        Err(CallError::Unsendable { .. }) => Ok(Vec::new()),
-        answer => answer.map_err(|error| Failure::text(Kind::Unreachable, error.to_string())),
-    }
+    let asked = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request);
+    asked.await.map_err(|error| Failure::text(Kind::Unreachable, error.to_string()))
 }
 
 /// As [`find`], also among the removed nodes of the register. All digits of an id always do.

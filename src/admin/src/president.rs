@@ -1,7 +1,6 @@
-//! Gives orders that a president of the last release does not know.
+//! Gives orders that must not be repeated at another president.
 
-use ministry_transport::{CallError, Service, Target};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
+use ministry_transport::{Service, Target};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::admin::{AdminClient, AdminError, Status};
 use tarpc::client::RpcError;
@@ -21,14 +20,12 @@ where
     let president = status.president.and_then(|id| Some(Target::node(id, status.map.address(id)?)));
     let president = president.ok_or(Failure::new(Kind::Unreachable, AdminError::NoPresident))?;
     let (peers, limit) = (access.peers(), 2 * ATTEMPT_TIMEOUT);
-    let reply =
-        peers.call_since(WIRE_VERSION_OF_LEVEL_3, president, Service::Admin, limit, request);
+    let reply = peers.call(president, Service::Admin, limit, request);
     Err(match reply.await {
         Ok(Ok(result)) => return Ok(result),
         Ok(Err(error @ AdminError::Refused(_))) => error.into(),
         Ok(Err(error @ AdminError::Unknown)) => Failure::new(Kind::Unknown, error),
         Ok(Err(error)) => Failure::text(Kind::Unreachable, format!("{error}; try again")),
-        Err(error @ CallError::Unsendable { .. }) => Failure::new(Kind::Failed, error),
         Err(error) if error.was_not_done() => Failure::new(Kind::Unreachable, error),
         Err(error) => Failure::text(Kind::Unknown, format!("{error}; {}", AdminError::Unknown)),
     })

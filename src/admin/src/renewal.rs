@@ -33,7 +33,7 @@ pub async fn request(
     let (mut refusal, mut last) = (None, "no node is known".to_owned());
     for address in nodes {
         let request = request.clone();
-        // This runs after the handshake. Nodes of earlier releases lack the second call.
+        // This runs after the handshake, which shows whether the authority is outdated.
         let renew = |client: JoinClient, context| async move {
             if !wants_authority && !peers.dialer().is_outdated() {
                 return Ok(client.renew(context, request).await?.map(Signed::from));

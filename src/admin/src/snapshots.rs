@@ -9,17 +9,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::anyhow;
 use ministry_telemetry::progress::Progress;
 use ministry_types::Timestamp;
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::NAME_BYTES_MAX;
 use ministry_types::snapshots::{Schedule, Snapshot, SnapshotId, Snapshots, check_name, name_of};
 use ministry_types::volumes::VolumeId;
-use ministry_wire::admin::AdminClient;
 use ministry_wire::snapshots::{SnapshotRequest, SnapshotStatus};
 use tokio::time::{Instant, sleep};
 
 use crate::access::Repeat;
 use crate::target::Directory;
-use crate::{Access, Failure, Kind, Options, retention, volumes};
+use crate::{Access, Failure, Kind, retention, volumes};
 
 mod guards;
 pub mod hold;
@@ -37,18 +35,6 @@ const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
-
-/// Returns the operator's access to a cluster that can have snapshots.
-pub async fn open(options: &Options) -> Result<Access, Failure> {
-    let mut access = Access::open(options)?;
-    let levels = access.read(|client, context| async move { client.levels(context).await });
-    if levels.await?.cluster < FeatureLevel::SNAPSHOTS {
-        return Err(
-            anyhow!("snapshots need feature level 3: see 'ministryctl upgrade status'").into()
-        );
-    }
-    Ok(access)
-}
 
 /// Sends a request to the president.
 pub async fn ask(
@@ -93,31 +79,6 @@ pub async fn delete(access: &mut Access, id: SnapshotId) -> Result<(), Failure> 
 /// Makes a directory ready for snapshots.
 pub async fn prepare(access: &mut Access, top: &Directory) -> Result<VolumeId, Failure> {
     let (id, volumes) = (VolumeId(top.inode), volumes::volumes(access).await?);
-    let mut grants = volumes::grants(access).await?;
-    if !grants.is_empty() {
-        let around = volumes::volume_of(access, top.inode).await?;
-        grants.retain(|_, of| {
-            !of.read_only
-                && (volumes.contains(of.volume, around) || volumes.contains(around, of.volume))
-        });
-        let map = access.status().await?.map;
-        let reports = access
-            .ask_all(
-                &map,
-                |client: AdminClient, context| async move { client.levels(context).await },
-            )
-            .await;
-        let mut clients = reports.into_values().flatten().flat_map(|report| report.clients);
-        if let Some(old) =
-            clients.find(|of| of.level < FeatureLevel::SNAPSHOTS && grants.contains_key(&of.client))
-        {
-            let (client, address) = (old.client, old.address);
-            return Err(anyhow!(
-                "the limited client {client} at {address} could no longer write: upgrade it first"
-            )
-            .into());
-        }
-    }
     if !volumes.is_ready(id) {
         volumes::ensure_volume(access, top).await?;
     }

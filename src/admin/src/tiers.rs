@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ministry_report::tiers::unfinished;
 use ministry_transport::Target;
-use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::ownership::OwnershipMap;
@@ -22,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::access::Repeat;
 use crate::target::Directory;
-use crate::{Access, Failure, Kind, retention, volumes};
+use crate::{Access, Failure, Kind, volumes};
 
 /// The time after which files cool, unless a policy names another one.
 pub const DEFAULT_WAIT: Duration = Duration::from_hours(30 * 24);
@@ -40,19 +39,14 @@ async fn ask(access: &mut Access, change: Option<&TierChange>) -> Result<Arc<Tie
     Box::pin(asked).await
 }
 
-/// Returns the tiers. Below feature level 4, there are none.
+/// Returns the tiers.
 pub async fn read(access: &mut Access) -> Result<Arc<Tiers>, Failure> {
-    if retention::is_supported(access).await? {
-        ask(access, None).await
-    } else {
-        Ok(Arc::default())
-    }
+    ask(access, None).await
 }
 
 /// Returns the tier with a name.
 pub async fn find(access: &mut Access, name: &str) -> Result<(TierId, Tier), Failure> {
-    retention::require(access, "a tier").await?;
-    let found = ask(access, None).await?.named(name).map(|(id, tier)| (id, tier.clone()));
+    let found = read(access).await?.named(name).map(|(id, tier)| (id, tier.clone()));
     found.ok_or_else(|| {
         anyhow!("no tier has the name '{name}': 'ministryctl tier status' shows all").into()
     })
@@ -61,7 +55,6 @@ pub async fn find(access: &mut Access, name: &str) -> Result<(TierId, Tier), Fai
 /// Creates a tier, after the nodes have tested its place. It is no error if the same one exists.
 pub async fn create(access: &mut Access, tier: &Tier) -> Result<(), Failure> {
     tier.check().map_err(|why| Failure::text(Kind::Usage, why))?;
-    retention::require(access, "a tier").await?;
     let _progress = access.options.progress("the nodes are testing the tier");
     access.allow_slow_calls(BUCKET_TEST_TIME_MAX + 3 * ATTEMPT_TIMEOUT);
     ask(access, Some(&TierChange::Create(tier.clone()))).await.map(drop)
@@ -80,8 +73,7 @@ pub async fn set(
     top: &Directory,
     policy: Option<TierPolicy>,
 ) -> Result<(), Failure> {
-    retention::require(access, "a tier").await?;
-    let (id, tiers) = (VolumeId(top.inode), ask(access, None).await?);
+    let (id, tiers) = (VolumeId(top.inode), read(access).await?);
     if !tiers.were_used() {
         return Err(anyhow!("there is no tier: see 'ministryctl tier create'").into());
     } else if tiers.policies().get(&id).copied() == policy {
@@ -92,16 +84,8 @@ pub async fn set(
     ask(access, Some(&TierChange::SetPolicy(id, policy))).await.map(drop)
 }
 
-/// Asks the node that has given a status. One of an older release has no tiers.
+/// Asks the node that has given a status.
 pub async fn look(access: &Access, status: &Status) -> Result<ColdStatus, Failure> {
-    if status
-        .map
-        .nodes
-        .get(&status.node)
-        .is_none_or(|of| of.profile.feature_level < FeatureLevel::TIERS.0)
-    {
-        return Ok(ColdStatus { census: Some(ColdCensus::default()), ..ColdStatus::default() });
-    }
     let address = status.map.address(status.node).ok_or_else(|| anyhow!("the node is unknown"))?;
     let request = |client: AdminClient, context| async move { client.cold_status(context).await };
     let asked = access.ask_node(Target::node(status.node, address), request).await;
@@ -137,7 +121,7 @@ pub async fn remove(
     dry_run: bool,
 ) -> Result<u64, Failure> {
     let table = volumes::volumes(access).await?;
-    ask(access, None).await?.check_unused(id, &table).map_err(|why| anyhow!(why))?;
+    read(access).await?.check_unused(id, &table).map_err(|why| anyhow!(why))?;
     let left = usage(access, id).await?;
     let (change, count) = match leaves_garbage {
         true => (TierChange::Detach(id), left.records),
@@ -176,12 +160,12 @@ pub async fn prune(access: &mut Access, id: TierId, dry_run: bool) -> Result<u64
 /// Ends the pause of a tier, and waits for the beat that shows it. Returns whether it was paused.
 pub async fn claim(access: &mut Access, id: TierId) -> Result<bool, Failure> {
     let is_paused = |tiers: Arc<Tiers>| tiers.beats(id).is_some_and(|of| of.pause().is_some());
-    if !is_paused(ask(access, None).await?) {
+    if !is_paused(read(access).await?) {
         return Ok(false);
     }
     let _progress = access.options.progress("waiting for the next beat");
     ask(access, Some(&TierChange::Beat(id, BeatStep::Claim))).await?;
-    while is_paused(ask(access, None).await?) {
+    while is_paused(read(access).await?) {
         if Instant::now() + 2 * LOOK_PAUSE >= access.deadline() {
             let text = "the tier is claimed, and stays paused until a beat works: see 'ministryctl tier status'";
             return Err(Failure::text(Kind::Unknown, text));

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ministry_types::balance::{Limit, Resource};
-use ministry_types::format::FeatureLevel;
 use ministry_types::load::LOAD_INTERVAL;
 
 use crate::cluster::{Cluster, WHOLE, recent_usage};
@@ -75,21 +74,19 @@ pub fn advance(cluster: &Cluster<'_>) -> Timers {
             });
             note(Condition::Quiet(id), low(is_quiet));
         }
-        if cluster.level >= FeatureLevel::ADAPTIVE_BALANCING {
-            let is_congested = cluster.congested_member(ministry).is_some();
-            // A saturated disk can cause failovers, which must not put its relief off for ever.
-            let is_paused = !is_known && ministry.obstacle != Some(Obstacle::Migrating);
-            note(
-                Condition::LogHigh(id),
-                if is_paused { Tick::Pause } else { high(is_known, is_congested) },
-            );
-            let is_large = ministry.size() > WHOLE || cluster.crowded_member(ministry).is_some();
-            note(Condition::Large(id), high(ministry.obstacle.is_none(), is_large));
-            note(
-                Condition::Entangled(id),
-                high(is_known, is_made && cluster.partner(ministry).is_some()),
-            );
-        }
+        let is_congested = cluster.congested_member(ministry).is_some();
+        // A saturated disk can cause failovers, which must not put its relief off for ever.
+        let is_paused = !is_known && ministry.obstacle != Some(Obstacle::Migrating);
+        note(
+            Condition::LogHigh(id),
+            if is_paused { Tick::Pause } else { high(is_known, is_congested) },
+        );
+        let is_large = ministry.size() > WHOLE || cluster.crowded_member(ministry).is_some();
+        note(Condition::Large(id), high(ministry.obstacle.is_none(), is_large));
+        note(
+            Condition::Entangled(id),
+            high(is_known, is_made && cluster.partner(ministry).is_some()),
+        );
     }
     timers.into_iter().collect()
 }

@@ -62,11 +62,9 @@
 mod api;
 mod cache;
 mod cluster;
-#[doc(hidden)]
-pub mod files;
+mod files;
 mod io;
-#[doc(hidden)]
-pub mod locks;
+mod locks;
 mod metadata;
 mod pending;
 mod sessions;
@@ -84,10 +82,6 @@ pub use files::open_files;
 pub use ministry_types::inode_flags::InodeFlags;
 pub use pending::journal;
 pub use storage::{data_path, file_data};
-
-// Names of release 880a9c3. `files` and `locks` are public for the same reason.
-#[doc(hidden)]
-pub use {data_path as data, whole_file as whole};
 
 pub use api::conditional::ConditionalError;
 pub use api::edit_session::{EditSession, Published};

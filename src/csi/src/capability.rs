@@ -8,7 +8,9 @@ use crate::messages::{Mode, VolumeCapability};
 
 /// Mount options that choose no other directory, credentials, file or address.
 const OPTIONS: &str = "ro rw cache cache_size kernel_cache dirsync sync async exec noexec nosuid nodev relatime noatime \
-    strictatime diratime nodiratime snapshot slow max_background read_ahead threads io readdirplus noreaddirplus hard soft";
+    strictatime diratime nodiratime snapshot slow max_background read_ahead threads io hard soft";
+/// Mount options that are accepted, but have no effect.
+const IGNORED_OPTIONS: &str = "readdirplus noreaddirplus";
 
 pub struct Capability {
     pub options: Vec<String>,
@@ -47,7 +49,8 @@ impl Capability {
 
 fn option(text: &str) -> Result<String, Status> {
     let name = text.split('=').next().unwrap_or_default();
-    if OPTIONS.split(' ').any(|allowed| allowed == name) && !text.contains('"')
+    if OPTIONS.split(' ').chain(IGNORED_OPTIONS.split(' ')).any(|allowed| allowed == name)
+        && !text.contains('"')
         || text == "permissions=idmap"
     {
         return Ok(text.to_owned());

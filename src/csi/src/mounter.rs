@@ -5,7 +5,7 @@
 mod oom_score;
 mod process;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,15 +30,13 @@ use crate::probes::Probes;
 use crate::{ctl, mounts};
 
 const MESSAGE_BYTES_MAX: u64 = 64 << 10;
-/// The mounts of 0.2.0 would refuse these.
-const NEWER_OPTIONS: [&str; 2] = ["hard", "soft"];
 
 #[derive(Serialize, Deserialize)]
 pub struct Order {
     volume: String,
     place: PathBuf,
     action: Action,
-    /// Further options of a mount. An older mounter, which stays until its machine is drained, ignores this field.
+    /// A node service of the last release sends `hard` and `soft` here.
     #[serde(default)]
     newer_options: Vec<String>,
 }
@@ -54,10 +52,10 @@ enum Action {
 type Answer = Result<(), (i32, String)>;
 
 impl Order {
-    pub fn mount(volume: String, place: PathBuf, options: Vec<String>) -> Order {
-        let (newer_options, options) =
-            options.into_iter().partition(|option| NEWER_OPTIONS.contains(&option.as_str()));
-        Order { volume, place, action: Action::Mount(options), newer_options }
+    pub fn mount(volume: String, place: PathBuf, mut options: Vec<String>) -> Order {
+        // A mounter of the last release has recorded these last, and refuses a repeated order whose list differs.
+        options.sort_by_key(|option| matches!(option.as_str(), "hard" | "soft"));
+        Order { volume, place, action: Action::Mount(options), newer_options: Vec::new() }
     }
 
     pub fn unmount(volume: String, place: PathBuf) -> Order {
@@ -176,7 +174,9 @@ impl Mounter {
     ) -> Result<(), Status> {
         while let Some(mount) = mounts::find(&volume, &place, Code::AlreadyExists)? {
             if !self.probes.is_dead(&mount).await {
-                return match self.options.lock().get(&place).is_none_or(|old| *old == options) {
+                let is_same =
+                    |old: &Vec<String>| BTreeSet::from_iter(old) == BTreeSet::from_iter(&options);
+                return match self.options.lock().get(&place).is_none_or(is_same) {
                     true => Ok(()),
                     false => {
                         Err(Status::already_exists("the volume is staged there with other options"))
@@ -216,24 +216,4 @@ impl Mounter {
 fn is_removed(top: &Path) -> bool {
     std::fs::File::open(top)
         .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::ESTALE | libc::ENOENT)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mounter_of_the_last_release_gets_only_the_options_that_it_knows() {
-        #[derive(Deserialize)]
-        struct Released {
-            action: Action,
-        }
-        let order =
-            Order::mount("a/b".into(), "/staged".into(), vec!["hard".into(), "noatime".into()]);
-        let Released { action } =
-            serde_json::from_value(serde_json::to_value(order).unwrap()).unwrap();
-        assert!(matches!(action, Action::Mount(options) if options == ["noatime"]));
-        let released = r#"{"volume": "a/b", "place": "/staged", "action": {"Mount": []}}"#;
-        assert!(serde_json::from_str::<Order>(released).unwrap().newer_options.is_empty());
-    }
 }

@@ -94,9 +94,7 @@ impl Nodes<'_> {
     fn start(&self, number: u16) -> anyhow::Result<()> {
         let node = self.state.node(number);
         let mut command = std::process::Command::new(self.settings.bin.join("ministryd"));
-        command.args(["run", "--data"]).arg(&node.data);
-        // The program of an earlier release would refuse the flag.
-        command.env("MINISTRY_DETAILED_PAGES", "true");
+        command.args(["run", "--detailed-pages", "--data"]).arg(&node.data);
         if self.settings.dashboards {
             command.args(["--prometheus", &loopback(self.settings.prometheus_port())]);
         }

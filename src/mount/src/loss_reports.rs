@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ministry_client::Client;
 use ministry_transport::{Dialer, Peers, Revocations, Security, Service, Target, TcpConnector};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::join::JoinClient;
@@ -38,13 +37,7 @@ async fn report(peers: &Peers, client: &Client) -> bool {
         let target = Target::node(*node, entry.profile.address);
         let request =
             |client: JoinClient, context| async move { client.report_loss(context).await };
-        let asked = peers.call_since(
-            WIRE_VERSION_OF_LEVEL_4,
-            target,
-            Service::Join,
-            ATTEMPT_TIMEOUT,
-            request,
-        );
+        let asked = peers.call(target, Service::Join, ATTEMPT_TIMEOUT, request);
         if let Ok(is_recorded) = asked.await {
             return is_recorded;
         }

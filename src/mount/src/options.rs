@@ -26,7 +26,7 @@ use crate::usage;
 const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev nodev relatime \
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
     timeout= log= log_format= trace slow= metrics= cache= cache_size= kernel_cache= io= \
-    max_background= read_ahead= threads= readdirplus noreaddirplus nonempty remount allow_suid allow_dev snapshot= \
+    max_background= read_ahead= threads= nonempty remount allow_suid allow_dev snapshot= \
     permissions= hard soft";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.

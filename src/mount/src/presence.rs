@@ -143,12 +143,13 @@ fn is_held(lock: &File) -> bool {
 
 fn outcome_in(lock: &File) -> Outcome {
     let (runs, mut byte) = (is_held(lock), [0]);
-    match lock.read_exact_at(&mut byte, 0).map(|()| Outcome::from_byte(byte[0])) {
-        Ok(Outcome::Pending) if !runs => Outcome::Died,
-        Ok(outcome) => outcome,
-        // Older releases leave the file empty.
-        Err(_) if runs => Outcome::Pending,
-        Err(_) => Outcome::Sent,
+    // The file is empty until the mount has recorded its first outcome.
+    match lock
+        .read_exact_at(&mut byte, 0)
+        .map_or(Outcome::Pending, |()| Outcome::from_byte(byte[0]))
+    {
+        Outcome::Pending if !runs => Outcome::Died,
+        outcome => outcome,
     }
 }
 

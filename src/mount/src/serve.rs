@@ -92,12 +92,6 @@ async fn serve(
     // It has a descriptor of the mount.
     drop(patience);
     let Contact { credentials, security, .. } = contact;
-    if options.hard && held.is_none() && has_lower_level(&client, options.root, plan.timeout).await
-    {
-        eprintln!(
-            "warning: 'hard' takes effect when the upgrade is finalized: see 'ministryctl upgrade status'"
-        );
-    }
     let served = async {
         let signals = [
             signal(SignalKind::terminate())?,
@@ -129,12 +123,6 @@ async fn serve(
     // `umount` waits for this process, so that no server waits for this client afterwards.
     close_sessions(&client).await;
     result
-}
-
-/// Returns whether the ministry of a directory says that calls cannot wait without limit yet.
-async fn has_lower_level(client: &Client, directory: InodeId, within: Duration) -> bool {
-    let caller = mounting_user();
-    timeout(within, client.getattr(&caller, directory)).await.is_ok() && !client.outlasts_outages()
 }
 
 /// Returns the directory to mount, and the snapshot that it is in. A mount of an unreachable directory would hang.

@@ -36,9 +36,13 @@ pub fn run(directory: &Path, patience: Option<Duration>) -> Result<(), Failure> 
     let entry = entry
         .ok_or_else(|| usage(format!("{shown} is not the mount point of a Ministry mount")))?;
     let upgrade = async {
-        let socket = UnixStream::connect(path_of(&entry.device()).unwrap_or_default()).await.map_err(|_| {
-            io::Error::other("its process has ended, or is of an earlier release, another user or another container")
-        })?;
+        let socket = UnixStream::connect(path_of(&entry.device()).unwrap_or_default())
+            .await
+            .map_err(|_| {
+                io::Error::other(
+                    "its process has ended, or is of another user or another container",
+                )
+            })?;
         let holder = Channel::new(socket.into_std()?.into())?;
         holder.send(&Message::Upgrade, &[File::open("/proc/self/exe")?.as_fd()]);
         // The threads of the old worker stop only after a request.

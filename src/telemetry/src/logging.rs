@@ -69,50 +69,9 @@ const QUIET: &str = "openraft=warn,openraft::core::heartbeat=error,\
     openraft::core::raft_core=error,openraft::engine::handler::replication_handler=error,\
     openraft::replication=error,tarpc=warn,tarpc::client=error";
 
-/// Where the modules are that released filters name: how a former path begins, how it begins now, and what may follow. A row
-/// also applies to the results of earlier ones.
-const MOVED: [(&str, &str, &[&str]); 9] = [
-    ("ministryctl=", "ministry_", &["admin=", "mount="]),
-    ("ministryctl::mount", "ministry_mount", &[""]),
-    ("ministryctl::access", "ministry_admin::access", &[""]),
-    ("ministry_roles::", "ministry_roles_", &["", "common::", "government::"]),
-    ("ministry_roles_president::", "ministry_roles_president::", &["observe::", "plan::", "act::"]),
-    (
-        "ministry_roles_storekeeper::recovery::",
-        "ministry_roles_storekeeper::recovery::",
-        &["levelling::"],
-    ),
-    (
-        "ministry_roles_ministry::minister::",
-        "ministry_roles_ministry::minister::",
-        &["reign::", "coherence::", "coherence::recalls::", "services::", "requests::"],
-    ),
-    (
-        "ministry_fuse::",
-        "ministry_fuse::",
-        &["kernel::", "callers::", "state::", "adapter::", "requests::", "mount::"],
-    ),
-    (
-        "ministry_raft::",
-        "ministry_raft::",
-        &["log::", "snapshot::", "network::", "group::", "incoming::"],
-    ),
-];
-
-/// Repeats the directives for such modules under their present paths.
-fn with_moved_modules(text: &str) -> String {
-    let mut all = text.to_owned();
-    for (former, present, places) in MOVED {
-        for rest in all.clone().split(',').filter_map(|part| part.trim().strip_prefix(former)) {
-            all.extend(places.iter().map(|place| format!(",{present}{place}{rest}")));
-        }
-    }
-    all
-}
-
 fn filter(text: &str) -> Result<EnvFilter, LoggingError> {
     EnvFilter::builder()
-        .parse(format!("{QUIET},{}", with_moved_modules(text)))
+        .parse(format!("{QUIET},{text}"))
         .map_err(|error| LoggingError::Filter { text: text.to_owned(), reason: error.to_string() })
 }
 
@@ -181,33 +140,6 @@ pub fn init(target: &LogTarget, default: &str, json: bool) -> Result<(), Logging
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_filter_with_the_former_path_of_a_module_reaches_it() {
-        let modules = [
-            "_roles::storekeeper::serve",
-            "_roles::president::polling",
-            "_roles::ministry::minister::migration",
-            "_fuse::observer",
-            "ctl::mount::holder",
-        ];
-        let filter =
-            filter(&modules.map(|module| format!("ministry{module}=debug")).join(",")).unwrap();
-        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
-        macro_rules! shows {
-            ($target:literal) => {
-                tracing::enabled!(target: $target, tracing::Level::DEBUG)
-            };
-        }
-        tracing::subscriber::with_default(subscriber, || {
-            assert!(shows!("ministry_roles_storekeeper::serve::job"));
-            assert!(!shows!("ministry_roles_storekeeper::disk"));
-            assert!(shows!("ministry_roles_president::act::polling"));
-            assert!(shows!("ministry_roles_ministry::minister::services::migration::freeze"));
-            assert!(shows!("ministry_fuse::requests::observer"));
-            assert!(shows!("ministry_mount::holder") && !shows!("ministry_mount::serve"));
-        });
-    }
 
     #[test]
     fn a_filter_that_does_not_parse_is_named_in_the_error() {

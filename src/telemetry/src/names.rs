@@ -107,11 +107,11 @@ metrics_table! {
     "ministry_authority_rotating" Gauge Count Stable []
         "1 while the cluster's authority is being replaced, by the log of this node; else 0.";
     "ministry_transport_call_seconds" Histogram Seconds Stable ["service", "door"]
-        "Duration of a successful call to another node, including the time to connect. Both labels are equal.";
+        "Duration of a successful call to another node, including the time to connect.";
     "ministry_transport_request_seconds" Histogram Seconds Stable ["request"]
         "Duration of a request from another process, until this process answered.";
     "ministry_transport_connections" Gauge Count Stable ["service", "door"]
-        "Open connections from other processes to this node. Both labels are equal.";
+        "Open connections from other processes to this node.";
     "ministry_transport_refused_total" Counter Count Stable ["reason"]
         "Connections from other processes that this process rejected.";
     "ministry_transport_was_refused_total" Counter Count Stable ["reason"]

@@ -69,12 +69,12 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Opens data connections. In production this is [`Dialer`], with TLS and the handshake.
 pub trait DataConnector: Send + Sync + 'static {
     /// Opens a connection to the data service of `node` at `address`. The caller sets the timeout.
-    /// Also returns its wire version. The error is a text for people.
+    /// The error is a text for people.
     fn connect(
         &self,
         node: NodeId,
         address: SocketAddr,
-    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>>;
+    ) -> BoxFuture<'_, Result<BoxedStream, String>>;
 }
 
 impl DataConnector for Dialer {
@@ -82,10 +82,10 @@ impl DataConnector for Dialer {
         &self,
         node: NodeId,
         address: SocketAddr,
-    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>> {
+    ) -> BoxFuture<'_, Result<BoxedStream, String>> {
         async move {
             match self.negotiate(address, Some(node), Service::Data).await {
-                Ok((stream, _, wire_version)) => Ok((stream, wire_version)),
+                Ok((stream, ..)) => Ok(stream),
                 Err(error) => Err(error.to_string()),
             }
         }
@@ -118,9 +118,6 @@ pub enum DataStreamError {
         /// The node.
         node: NodeId,
     },
-    /// The request does not fit into a frame, or the node is too old for it. A retry does not help.
-    #[error("the request cannot be sent: {0}")]
-    Unsendable(String),
 }
 
 /// The data connections of one process.
@@ -235,7 +232,7 @@ struct LaneState {
 /// A connection attempt. It outlives its caller, whose timeout may be shorter than the round trips of a handshake.
 struct Attempt {
     began: Instant,
-    task: AbortOnDropHandle<Result<(BoxedStream, u32), String>>,
+    task: AbortOnDropHandle<Result<BoxedStream, String>>,
 }
 
 /// The last failed connection attempt.
@@ -325,10 +322,6 @@ impl DataPeer {
         let lane = &self.lanes[number];
         let _slot = lane.slots.acquire().await.expect("the slots are never closed");
         let connection = self.connection(number).await?;
-        if connection.wire_version() < request.action.wire_version() {
-            let text = format!("node {} has an older release: upgrade it", self.node.short());
-            return Err(DataStreamError::Unsendable(text));
-        }
         request.source = DataSource {
             incarnation: self.incarnation,
             lane: number as u32,
@@ -357,7 +350,7 @@ impl DataPeer {
             Ok(stream) => {
                 let generation = self.generations.fetch_add(1, Ordering::Relaxed);
                 let padding =
-                    if number == URGENT_LANE { Padding::regular(stream.1) } else { Padding::Idle };
+                    if number == URGENT_LANE { Padding::regular() } else { Padding::Idle };
                 let connection =
                     Connection::new(self.node, generation, stream, &lane.flow, padding);
                 let connection = Arc::new(connection);
@@ -384,7 +377,7 @@ impl DataPeer {
         &self,
         attempt: &mut Option<Attempt>,
         address: SocketAddr,
-    ) -> Result<(BoxedStream, u32), String> {
+    ) -> Result<BoxedStream, String> {
         if let Some(ended) = attempt.take_if(|attempt| attempt.task.is_finished())
             && let Ok(Ok(stream)) = ended.task.await
         {

@@ -52,8 +52,6 @@ mod trust;
 pub use authority::Authority;
 pub use dial::{ConnectError, Dialer};
 pub use identity::{Identity, PrivateKey};
-#[expect(deprecated)]
-pub use ministry_wire::hello::Door;
 pub use ministry_wire::hello::{PeerIdentity, Role, Service, Subject};
 pub use peers::{CallError, Peers, Target};
 pub use renewal::Renewal;

@@ -504,7 +504,7 @@ async fn drive<Req, Resp>(
     config.pending_request_buffer = CONTROL_REQUESTS_PER_CONNECTION_MAX;
     let health = Arc::new(Health { wire_version, ..Health::default() });
     let padding = match service {
-        Service::Node | Service::Raft => Padding::regular(wire_version),
+        Service::Node | Service::Raft => Padding::regular(),
         _ => Padding::Idle,
     };
     let transport = padded_transport(health.flow.watch_calls(stream), padding);

@@ -20,10 +20,6 @@ pub const WIRE_VERSION: u32 = 34;
 pub const WIRE_VERSION_MIN: u32 = 33;
 /// The last release. Older programs are refused.
 pub const LAST_RELEASE: &str = "0.3.0";
-/// The wire version that has the messages of feature level 3.
-pub const WIRE_VERSION_OF_LEVEL_3: u32 = 32;
-/// The wire version that has the messages of feature level 4.
-pub const WIRE_VERSION_OF_LEVEL_4: u32 = 33;
 /// Format of a node's data folder, stored in its marker file.
 pub const DATA_FOLDER_FORMAT: u32 = 4;
 /// Format of a data folder of release 880a9c3, which this version converts.

@@ -52,7 +52,7 @@ pub struct Prefetch {
 }
 
 impl Prefetch {
-    /// Asks with a lookup for about so many names of these trees, with their objects. An earlier release sends only the roots.
+    /// Asks with a lookup for about so many names of these trees, with their objects.
     pub fn of_trees(objects: Vec<InodeId>, names: u32) -> Prefetch {
         Prefetch { objects, listed: names << 1, names_from: None }
     }

@@ -374,9 +374,6 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Intervals of their numbers.
 /// When met: the next batch takes the rest.
 pub const BATCH_INTERVALS_MAX: usize = 1024;
-/// Below feature level 3: entries of a directory that migrates without `--large-directories`.
-/// When met: the directory and its files stay.
-pub const MIGRATED_ENTRIES_MAX: u64 = 100_000;
 /// Clerks that a ministry can have for reads, beside its voters.
 /// When met: the ministry does not grow.
 pub const LEARNERS_MAX: usize = 6;

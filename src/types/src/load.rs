@@ -64,7 +64,7 @@ impl MinistryLoad {
 pub struct MinisterLoad {
     /// Whether it has heard every session in the 2 s before the report. A successor would wait for a silent one.
     pub hears_all_sessions: bool,
-    /// The subtrees that it would give up. `None`: its load cannot be divided.
+    /// Unused, because the checkup has the candidates. It keeps its place in the encoding.
     pub candidate: Option<SplitCandidate>,
     /// The owner of the directory above the ministry's root. `None`: there is none, or the root is gone.
     pub parent: Option<MinistryId>,

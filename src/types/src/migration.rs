@@ -29,7 +29,7 @@ pub enum MigrationKind {
 /// How a migration forms its batches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationOptions {
-    /// Below feature level 3: also moves directories above [`crate::limits::MIGRATED_ENTRIES_MAX`], with a long pause.
+    /// Without an effect. Stored migrations have this field.
     pub large_directories: bool,
     /// A lower limit than [`crate::limits::BATCH_INODES_MAX`].
     pub batch_inodes: Option<u32>,
@@ -85,7 +85,7 @@ pub struct Migration {
 pub struct Remainder {
     /// Number of inodes that were locked, being written, or newer than the last pass.
     pub in_use: u64,
-    /// Number of directories with too many entries. Their files stay too.
+    /// Number of directories with too many entries. Only migrations of earlier releases have left any.
     pub large_directories: u64,
     /// A few of both.
     pub examples: Vec<InodeId>,
@@ -100,7 +100,7 @@ pub struct Survey {
     pub inodes: u64,
     /// Number of intervals that they form.
     pub intervals: u64,
-    /// Number of directories that would stay because of their size.
+    /// Always 0, because directories of any size move. It keeps its place in the encoding.
     pub large_directories: u64,
     /// The count has stopped at a limit, so there are more.
     pub is_partial: bool,

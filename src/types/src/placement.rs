@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::fencing::Epoch;
-use crate::ids::{Incarnation, InodeId, NodeId, PgId};
-use crate::layout::ChunkNumber;
+use crate::ids::{Incarnation, NodeId, PgId};
 use crate::limits::PLACEMENT_GROUPS;
 use crate::pools::{PoolId, Pools};
 pub use crate::shards::mix;
@@ -57,12 +56,6 @@ pub struct GroupChange {
 }
 
 impl PlacementGroup {
-    /// Returns the master.
-    #[deprecated(note = "use the field `master`")]
-    pub fn master(&self) -> Option<NodeId> {
-        Some(self.master)
-    }
-
     /// Creates a group whose members are all in sync. The first one is master.
     pub fn new(epoch: Epoch, members: Vec<(NodeId, Incarnation)>) -> Option<PlacementGroup> {
         let (master, _) = *members.first()?;
@@ -172,49 +165,10 @@ pub struct PgMap {
     pub groups: Vec<PlacementGroup>,
 }
 
-#[expect(deprecated, reason = "the deprecated methods use each other")]
 impl PgMap {
-    /// Returns all pools.
-    #[deprecated(note = "wrong once a group has split: use `Pools::ids`")]
-    pub fn pools(&self) -> impl Iterator<Item = PoolId> {
-        (0..self.groups.len().div_ceil(PLACEMENT_GROUPS as usize) as u8).map(PoolId)
-    }
-
-    /// Returns the groups of a pool; none if it does not exist.
-    #[deprecated(note = "wrong once a group has split: use `Pools::groups`")]
-    pub fn of_pool(&self, pool: PoolId) -> &[PlacementGroup] {
-        self.groups.chunks(PLACEMENT_GROUPS as usize).nth(pool.0.into()).unwrap_or_default()
-    }
-
     /// Returns all groups with their numbers.
     pub fn iter(&self) -> impl Iterator<Item = (PgId, &PlacementGroup)> {
         (0..).map(PgId).zip(&self.groups)
-    }
-
-    /// Returns the group of a chunk; `None` if its pool has no groups.
-    #[deprecated(note = "wrong once a group has split: use `ClusterMap::group_of`")]
-    pub fn group_of(&self, inode: InodeId, chunk: ChunkNumber) -> Option<PgId> {
-        let pool = PoolId::of_inode(inode);
-        let shard = pool.shard_of(self.of_pool(pool).len() as u32, inode, chunk)?;
-        Some(PgId(shard.0))
-    }
-
-    /// Returns the placement groups of a range of chunks.
-    #[deprecated(note = "wrong once a group has split: use `ClusterMap::objects_of`")]
-    pub fn groups_of(
-        &self,
-        inode: InodeId,
-        chunks: std::ops::Range<ChunkNumber>,
-    ) -> BTreeSet<PgId> {
-        let mut groups = BTreeSet::new();
-        for chunk in chunks {
-            groups.extend(self.group_of(inode, chunk));
-            // A large file has chunks in all groups, so the loop can end early.
-            if groups.len() == self.of_pool(PoolId::of_inode(inode)).len() {
-                break;
-            }
-        }
-        groups
     }
 
     /// Returns a group by its number.

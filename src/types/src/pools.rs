@@ -68,18 +68,6 @@ impl PoolId {
         Some(ShardId(self.first_shard().0 + (mix(mix(inode.0) ^ chunk) as u32 & mask)))
     }
 
-    /// Returns the pool of a placement group.
-    #[deprecated(note = "wrong once a group has split: use `Pools::pool_of`")]
-    pub fn of_group(pg: PgId) -> PoolId {
-        PoolId((pg.0 / PLACEMENT_GROUPS) as u8)
-    }
-
-    /// Returns its first placement group.
-    #[deprecated(note = "wrong once a group has split: use `Pools::groups`")]
-    pub fn first_group(self) -> PgId {
-        PgId(u32::from(self.0) * PLACEMENT_GROUPS)
-    }
-
     /// Returns a range of inode numbers in this pool, as of level 1. Ranges with different numbers do not overlap.
     pub fn inode_range(self, number: u64) -> Range<InodeId> {
         self.numbers(number * LEVEL_1_RANGE, LEVEL_1_RANGE)

@@ -224,7 +224,7 @@ pub enum ScrubPart {
     Node(NodeId),
     /// At most [`OBJECTS_PER_REQUEST_MAX`] objects.
     Objects(Vec<ObjectId>),
-    /// The same. Where the replicas differ without a majority, that of one node wins. Needs wire version 32.
+    /// The same. Where the replicas differ without a majority, that of one node wins.
     Prefer {
         /// The node.
         node: NodeId,
@@ -382,33 +382,31 @@ pub trait Admin {
     async fn volume(request: VolumeRequest) -> Result<VolumeStatus, AdminError>;
     /// Returns the innermost volume of an inode. `None`: its ministry does not answer now.
     async fn volume_of(inode: InodeId) -> Result<Option<VolumeId>, AdminError>;
-    /// To the president: returns what it knows of stores and clocks. Since wire version 32.
+    /// To the president: returns what it knows of stores and clocks.
     async fn health() -> ClusterHealth;
-    /// Lets the placement groups that have no current store go on with that of this node. Returns their number. Since
-    /// wire version 32.
+    /// Lets the placement groups that have no current store go on with that of this node. Returns their number.
     async fn trust_store(node: NodeId) -> Result<u32, AdminError>;
-    /// To each node: returns what its last scrub, of all data or of a part, has found. Since wire version 32.
+    /// To each node: returns what its last scrub, of all data or of a part, has found.
     async fn scrub_findings(of_part: bool) -> ScrubFindings;
-    /// Spreads the subdirectories of a directory over so many ministries, or ends that with `None`. `path` is a label. Since
-    /// wire version 32.
+    /// Spreads the subdirectories of a directory over so many ministries, or ends that with `None`. `path` is a label.
     async fn spread(
         directory: InodeId,
         path: String,
         ministries: Option<u32>,
     ) -> Result<(), AdminError>;
-    /// Reads or changes the table of snapshots. Since wire version 32.
+    /// Reads or changes the table of snapshots.
     async fn snapshot(request: SnapshotRequest) -> Result<SnapshotStatus, AdminError>;
-    /// Reads or changes the bounds of trashes, the holds and the backups. Since feature level 4.
+    /// Reads or changes the bounds of trashes, the holds and the backups.
     async fn retention(change: Option<RetentionChange>) -> Result<Retention, AdminError>;
-    /// Returns the bytes in each trash, as far as the ministers have counted them. Since feature level 4.
+    /// Returns the bytes in each trash, as far as the ministers have counted them.
     async fn trash_sizes() -> Result<BTreeMap<VolumeId, u64>, AdminError>;
-    /// To the president: returns the links between nodes that do not work. Since wire version 33.
+    /// To the president: returns the links between nodes that do not work.
     async fn bad_links() -> BTreeSet<Link>;
-    /// Tries the nodes that are down, and returns those that exchange only small packets with this one. Since wire version 33.
+    /// Tries the nodes that are down, and returns those that exchange only small packets with this one.
     async fn black_holes() -> BTreeSet<NodeId>;
-    /// To the president: returns the nodes that keep falling silent and answering again. Since wire version 33.
+    /// To the president: returns the nodes that keep falling silent and answering again.
     async fn flapping_nodes() -> BTreeSet<NodeId>;
-    /// As [`Admin::invite`] or [`Admin::invite_limited`]. The certificates get a name in the register. Since feature level 4.
+    /// As [`Admin::invite`] or [`Admin::invite_limited`]. The certificates get a name in the register.
     async fn invite_named(
         name: String,
         role: InviteRole,
@@ -416,33 +414,33 @@ pub trait Admin {
         life: Duration,
         count: u32,
     ) -> Result<Vec<Invitation>, AdminError>;
-    /// To the president: returns the register of certificates. Since feature level 4.
+    /// To the president: returns the register of certificates.
     async fn certificates() -> Result<Vec<Registered>, AdminError>;
-    /// To each node: returns the programs that use files through it. Since wire version 33.
+    /// To each node: returns the programs that use files through it.
     async fn connections() -> Vec<Connection>;
-    /// Asks the ministers for the sizes of the volumes. Since wire version 33.
+    /// Asks the ministers for the sizes of the volumes.
     async fn inventory() -> Inventory;
-    /// Has the nodes that share a majority with this one try each other. Returns who does not reach whom. Since wire version 33.
+    /// Has the nodes that share a majority with this one try each other. Returns who does not reach whom.
     async fn cut_links(without: NodeId) -> Vec<(NodeId, NodeId)>;
-    /// Returns the names of the nodes' machines, from the register. Since wire version 33.
+    /// Returns the names of the nodes' machines, from the register.
     async fn hosts() -> BTreeMap<NodeId, String>;
-    /// To the president: returns the state of the certificate authority. Since feature level 4.
+    /// To the president: returns the state of the certificate authority.
     async fn authority() -> Result<AuthorityStatus, AdminError>;
-    /// Checks a rotation, and begins it unless `is_dry_run`. Returns the certificates that it blocks. Since feature level 4.
+    /// Checks a rotation, and begins it unless `is_dry_run`. Returns the certificates that it blocks.
     async fn rotate(request: RotationRequest, is_dry_run: bool)
     -> Result<Vec<Subject>, AdminError>;
-    /// Accepts a certificate of an earlier authority that is blocked or not in the register. Since feature level 4.
+    /// Accepts a certificate of an earlier authority that is blocked or not in the register.
     async fn admit(subject: Subject) -> Result<(), AdminError>;
-    /// To each node: returns the last callers that it has refused for that reason. Since wire version 33.
+    /// To each node: returns the last callers that it has refused for that reason.
     async fn strangers() -> Vec<(Subject, Sighting)>;
 
-    /// To the president: makes a change of the tiers, if there is one, and returns them. Since feature level 4.
+    /// To the president: makes a change of the tiers, if there is one, and returns them.
     async fn tiers(change: Option<TierChange>) -> Result<Arc<Tiers>, AdminError>;
 
-    /// Asks the ministers and the nodes about cold data. Since wire version 33.
+    /// Asks the ministers and the nodes about cold data.
     async fn cold_status() -> ColdStatus;
 
-    /// To its minister: returns the bytes of a file in each tier, by the tier's name. Since wire version 33.
+    /// To its minister: returns the bytes of a file in each tier, by the tier's name.
     async fn tiers_of(inode: InodeId) -> Option<BTreeMap<String, u64>>;
 
     /// To each node: returns the callers that it has just refused as too old. Since wire version 34.

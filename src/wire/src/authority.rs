@@ -1,4 +1,4 @@
-//! The messages about the rotation of the certificate authority. Since feature level 4. See `docs/design/authority.md`.
+//! The messages about the rotation of the certificate authority. See `docs/design/authority.md`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -87,7 +87,7 @@ impl Link {
 /// What the president knows beyond [`crate::admin::Status`]. Empty at other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterHealth {
-    /// The nodes that answer, except those of older releases.
+    /// The nodes that answer.
     pub nodes: BTreeMap<NodeId, NodeHealth>,
     /// The placement groups that wait because no store is current, each with the nodes among which an operator can choose.
     pub undecided: BTreeMap<PgId, BTreeSet<NodeId>>,

@@ -226,15 +226,13 @@ mod tests {
             assert_eq!((read, request.len()), (7, reply.len()));
             request.len()
         };
-        let ends = |version| [PostcardCodec(Padding::regular(version)), PostcardCodec::default()];
-        let mut new = ends(ministry_types::format::WIRE_VERSION);
+        let mut ends = [PostcardCodec(Padding::regular()), PostcardCodec::default()];
         for _ in 0..2 {
-            assert_eq!([(); 3].map(|()| round_trip(&mut new)), [PADDED_BYTES, 1, 1]);
+            assert_eq!([(); 3].map(|()| round_trip(&mut ends)), [PADDED_BYTES, 1, 1]);
             tokio::time::advance(ministry_types::limits::PADDING_INTERVAL).await;
         }
-        assert_eq!(round_trip(&mut ends(ministry_types::format::WIRE_VERSION_OF_LEVEL_3)), 1);
         for other in [vec![0; PADDED_BYTES - 1], vec![1; PADDED_BYTES]] {
-            let read: io::Result<u64> = Pin::new(&mut new[1]).deserialize(&other[..].into());
+            let read: io::Result<u64> = Pin::new(&mut ends[1]).deserialize(&other[..].into());
             assert!(read.is_err());
         }
     }

@@ -21,7 +21,6 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use ministry_types::capabilities::Capability;
-use ministry_types::format::{WIRE_VERSION_MIN, WIRE_VERSION_OF_LEVEL_3, WIRE_VERSION_OF_LEVEL_4};
 use ministry_types::limits::{BLOCK_BYTES, DATA_FRAME_BYTES_MAX, DATA_STREAMS_PER_PEER};
 use ministry_types::shadows::Shadow;
 use ministry_types::stores::Replica;
@@ -423,7 +422,7 @@ pub enum SnapshotAction {
         slots: u16,
     },
     /// From a master: returns [`DataOutcome::Measured`] with a hash of the checksums of the object, if that can become this
-    /// shadow as a whole. Otherwise the reply is [`DataOutcome::Done`]. Like the next ones, it has wire version 33.
+    /// shadow as a whole. Otherwise the reply is [`DataOutcome::Done`].
     Fingerprint(Shadow),
     /// From a master: syncs the object, and durably notes that it becomes the shadow of the marks at a later cut.
     PrepareMove {
@@ -486,7 +485,7 @@ pub enum Mend {
     /// The replicas differ in these bytes without a majority. The member remembers that, because it may become master.
     /// `None`: they no longer do.
     Dispute(Option<Range<u64>>),
-    /// The member has a tombstone of this file, which exists. It drops all its tombstones. Since wire version 33.
+    /// The member has a tombstone of this file, which exists. It drops all its tombstones.
     ForgetRemovals,
 }
 
@@ -644,29 +643,6 @@ impl DataAction {
             DataAction::Witness { .. } => "witness",
             DataAction::Snapshot(action) => action.word(),
             DataAction::Cold(action) => action.word(),
-        }
-    }
-
-    /// Returns the first wire version that has the action.
-    pub fn wire_version(&self) -> u32 {
-        match self {
-            DataAction::Mend(Mend::ForgetRemovals)
-            | DataAction::Missed { .. }
-            | DataAction::Cold(_)
-            | DataAction::Snapshot(
-                SnapshotAction::Fingerprint(_)
-                | SnapshotAction::PrepareMove { .. }
-                | SnapshotAction::SaveToFree(_)
-                | SnapshotAction::Free(_),
-            ) => WIRE_VERSION_OF_LEVEL_4,
-            DataAction::Examine
-            | DataAction::Dirty(_)
-            | DataAction::ClosedBy
-            | DataAction::Mend(_)
-            | DataAction::Complete
-            | DataAction::Snapshot(_)
-            | DataAction::Witness { .. } => WIRE_VERSION_OF_LEVEL_3,
-            _ => WIRE_VERSION_MIN,
         }
     }
 

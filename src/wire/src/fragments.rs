@@ -1,4 +1,4 @@
-//! Service `Fragments`: the files in which nodes hold the fragments of coded pieces. Since wire version 33.
+//! Service `Fragments`: the files in which nodes hold the fragments of coded pieces.
 //!
 //! It has its own connections, so that its large messages delay no ping.
 

@@ -46,10 +46,6 @@ const KIND_WELCOME: u8 = 0;
 /// Earlier versions have another hello, and speak only the version in its frame.
 const NEGOTIATED_SINCE: u32 = 30;
 
-/// The former name of [`Service`].
-#[deprecated(note = "use `Service`")]
-pub type Door = Service;
-
 /// The service of a connection. Each connection has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Service {
@@ -65,7 +61,7 @@ pub enum Service {
     Admin,
     /// File data, in its own frames.
     Data,
-    /// The fragments of cold data, between nodes. Since wire version 33.
+    /// The fragments of cold data, between nodes.
     Fragments,
 }
 

@@ -1,4 +1,4 @@
-//! What a cluster holds, for `status`, `doctor` and the pages. Since wire version 33.
+//! What a cluster holds, for `status`, `doctor` and the pages.
 
 use std::collections::BTreeMap;
 

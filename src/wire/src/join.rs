@@ -175,9 +175,8 @@ pub trait Join {
     /// To any node, from a caller with a valid certificate: signs its key again. Both texts are PEM.
     async fn renew(signing_request: String) -> Result<String, JoinError>;
     /// To any node, from a mount: it could not apply changes that it had accepted. Returns whether the register has that.
-    /// Since wire version 33.
     async fn report_loss() -> bool;
-    /// As [`Join::renew`], for a caller that will trust only the present authority. Since wire version 33.
+    /// As [`Join::renew`], for a caller that will trust only the present authority.
     async fn renew_with_authority(
         signing_request: String,
     ) -> Result<crate::authority::Renewed, JoinError>;

@@ -53,7 +53,7 @@ pub enum BatchStatus {
 pub struct SurveyRequest {
     /// The source.
     pub source: MinistryId,
-    /// The target, if it exists. Only ministers of wire version 31 need it.
+    /// Unused. It keeps its place in the encoding.
     pub target: Option<MinistryId>,
     /// The top directories of the subtrees. Empty for a merge.
     pub roots: Vec<InodeId>,

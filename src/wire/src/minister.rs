@@ -833,7 +833,7 @@ pub trait Ministry {
         session: Option<SessionId>,
         inode: InodeId,
     ) -> Result<Result<Capability, FsError>, Refusal>;
-    /// Returns the room in a volume. `None`: no quota applies.
+    /// Superseded by [`Ministry::room`], and refused.
     async fn quota(request: QuotaRequest) -> Result<Option<QuotaReply>, Refusal>;
     /// Sums trees, as far as this ministry can in one step.
     async fn totals(request: TotalsRequest) -> Result<Counted, Refusal>;
@@ -842,31 +842,31 @@ pub trait Ministry {
         ministry: MinistryId,
         directory: InodeId,
     ) -> Result<Result<ministry_types::volumes::VolumeId, FsError>, Refusal>;
-    /// To the root ministry: returns the next events of a watch.
+    /// Superseded by [`Ministry::watch_authors`], and refused.
     async fn watch(request: WatchRequest) -> Result<WatchReply, Refusal>;
-    /// As `quota`. `with_trees`: also looks for trees that are being removed. Since wire version 32.
+    /// Returns the room in a volume. `None`: no quota applies. `with_trees`: also looks for trees that are being removed.
     async fn room(request: QuotaRequest, with_trees: bool) -> Result<Option<RoomReply>, Refusal>;
-    /// Reads a snapshot. One that was deleted gives [`FsError::Stale`]. Since wire version 32.
+    /// Reads a snapshot. One that was deleted gives [`FsError::Stale`].
     async fn snapshot(
         ministry: MinistryId,
         query: SnapshotQuery,
     ) -> Result<Result<SnapshotAnswer, FsError>, Refusal>;
-    /// As `journal`, after the end of the session. `open`: its inodes that the client has open. Since wire version 32.
+    /// Superseded by [`Ministry::conditional_journal`], and refused.
     async fn late_journal(
         request: JournalRequest,
         open: Vec<InodeId>,
     ) -> Result<JournalReply, Refusal>;
-    /// Returns the result of a change whose session has ended. `None`: it was not made. Since wire version 32.
+    /// Returns the result of a change whose session has ended. `None`: it was not made.
     async fn outcome(ministry: MinistryId, id: RequestId) -> Result<Option<ChangeResult>, Refusal>;
-    /// Returns the files whose locks the session has got. Since wire version 32.
+    /// Returns the files whose locks the session has got.
     async fn inherit(request: InheritRequest) -> Result<Vec<InodeId>, Refusal>;
-    /// Sets access times for reads that a cache has answered. Since wire version 32.
+    /// Sets access times for reads that a cache has answered.
     async fn accesses(request: AccessesRequest) -> Result<AccessesReply, Refusal>;
-    /// As `watch`, with the authors of the events. Since wire version 32.
+    /// To the root ministry: returns the next events of a watch, with their authors.
     async fn watch_authors(request: WatchRequest) -> Result<AuthoredReply, Refusal>;
-    /// To the owner of a directory: returns the bound of its trash, if that has one. Since wire version 33.
+    /// To the owner of a directory: returns the bound of its trash, if that has one.
     async fn trash_bound(ministry: MinistryId, directory: InodeId) -> Result<Option<u64>, Refusal>;
-    /// As `late_journal`, with the preconditions of each step. Since feature level 4.
+    /// As `journal`, after the end of the session, with the preconditions of each step. `open`: its inodes that the client has open.
     async fn conditional_journal(
         request: JournalRequest,
         open: Vec<InodeId>,

@@ -440,46 +440,44 @@ pub trait Node {
         ministry: MinistryId,
         from: ministry_types::check::Link,
     ) -> Result<Ascent, Refusal>;
-    /// From the president: asks for the node's health, and for what its store knows of these processes, which have
-    /// ended. Since wire version 32.
+    /// From the president: asks for the node's health, and for what its store knows of these processes, which have ended.
     /// The ministers of the ministries that are too `large` count their subtrees.
     async fn checkup(ended: BTreeSet<Incarnation>, large: BTreeSet<MinistryId>) -> Checkup;
-    /// To an elector: returns what the clock of its machine shows. Since wire version 32.
+    /// To an elector: returns what the clock of its machine shows.
     async fn time() -> Timestamp;
-    /// Between ministers: returns those of these removed directories that the trash must keep. Since wire version 32.
+    /// Between ministers: returns those of these removed directories that the trash must keep.
     async fn trash_holders(
         ministry: MinistryId,
         directories: Vec<InodeId>,
     ) -> Result<Vec<InodeId>, Refusal>;
-    /// To a minister: returns the volumes in which it is taking removed trees apart. Since wire version 32.
+    /// To a minister: returns the volumes in which it is taking removed trees apart.
     async fn shrinking_volumes(ministry: MinistryId) -> Result<BTreeSet<VolumeId>, Refusal>;
-    /// From the source of a migration to its target: stores entries ahead of their batch. Since wire version 32.
+    /// From the source of a migration to its target: stores entries ahead of their batch.
     async fn copy_entries(target: MinistryId, part: EntriesPart) -> Result<(), Refusal>;
-    /// From the president to a minister. The error says what the ministry waits for. Since wire version 32.
+    /// From the president to a minister. The error says what the ministry waits for.
     async fn snapshot_task(ministry: MinistryId, task: SnapshotTask) -> Result<(), String>;
-    /// From a master of file data to a minister: returns the shadows of a file. Since wire version 33.
+    /// From a master of file data to a minister: returns the shadows of a file.
     async fn shadows(ministry: MinistryId, file: InodeId) -> Result<Vec<Shadow>, Refusal>;
-    /// From a master of file data to a minister: returns whether a client has announced staged content for this number. Since
-    /// wire version 33.
+    /// From a master of file data to a minister: returns whether a client has announced staged content for this number.
     async fn is_announced(ministry: MinistryId, file: InodeId) -> Result<bool, Refusal>;
-    /// To the president: puts contacts into the register. Returns whether it has them. Since feature level 4.
+    /// To the president: puts contacts into the register. Returns whether it has them.
     async fn report_contacts(contacts: Vec<crate::register::Contact>) -> bool;
-    /// Returns the step of the authority's rotations that the handshakes of this node follow. Since feature level 4.
+    /// Returns the step of the authority's rotations that the handshakes of this node follow.
     async fn rotation_step() -> u64;
-    /// Returns the bytes that snapshots keep at this node's ministers and masters, if it has measured them. Since wire version 33.
+    /// Returns the bytes that snapshots keep at this node's ministers and masters, if it has measured them.
     async fn snapshot_bytes() -> Option<u64>;
-    /// From a master of file data to a minister: changes or reads the records of cold segments. Since wire version 33.
+    /// From a master of file data to a minister: changes or reads the records of cold segments.
     async fn cold_ledger(
         ministry: MinistryId,
         request: LedgerRequest,
     ) -> Result<LedgerReply, Refusal>;
 
-    /// To a minister: returns its last count of cold data. Since wire version 33.
+    /// To a minister: returns its last count of cold data.
     async fn cold_census(ministry: MinistryId) -> Option<ColdCensus>;
 
-    /// Stores, reads, lists and deletes an object in the bucket of a new tier. Since wire version 33.
+    /// Stores, reads, lists and deletes an object in the bucket of a new tier.
     async fn test_bucket(tier: Tier) -> Result<(), String>;
 
-    /// Returns why this node cannot use buckets. Since wire version 33.
+    /// Returns why this node cannot use buckets.
     async fn bucket_failures() -> BTreeMap<TierId, String>;
 }

@@ -4,7 +4,6 @@
 //! roles. A padded message stops its connection there, and the link fails as one that is cut. The first message of each
 //! connection is padded too, so it does not seem to work again.
 
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::limits::PADDING_INTERVAL;
 use tokio::time::Instant;
 
@@ -21,12 +20,9 @@ pub enum Padding {
 }
 
 impl Padding {
-    /// Returns the padding of the end that has opened a connection with this wire version.
-    pub fn regular(wire_version: u32) -> Padding {
-        match wire_version >= WIRE_VERSION_OF_LEVEL_4 {
-            true => Padding::Regular(Instant::now()),
-            false => Padding::Idle,
-        }
+    /// Returns the padding of the end that has opened a connection.
+    pub fn regular() -> Padding {
+        Padding::Regular(Instant::now())
     }
 
     /// Records that a padded message has arrived.

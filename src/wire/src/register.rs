@@ -1,4 +1,4 @@
-//! The register of certificates: who holds each, and where it was last used. Since feature level 4.
+//! The register of certificates: who holds each, and where it was last used.
 //!
 //! The cluster log stores these types, so their encodings only grow.
 
@@ -27,7 +27,7 @@ pub struct Sighting {
     pub time: Timestamp,
     /// The address from which the connection came.
     pub address: IpAddr,
-    /// The name of the machine, in its own words. Programs of earlier releases send none.
+    /// The name of the machine, in its own words. `None`: the program has sent none.
     pub host: Option<String>,
 }
 
@@ -120,7 +120,7 @@ impl Holder {
             self.last_loss = Some(seen.clone());
         }
         if let Some(last) = &self.last_contact {
-            // An old mount and a new command may share a machine.
+            // Another program on the same machine may have told the name.
             if seen.host.is_none() && seen.address == last.address {
                 seen.host.clone_from(&last.host);
             }

@@ -1,4 +1,4 @@
-//! The messages about snapshots. They are from wire version 32 on.
+//! The messages about snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ pub enum SnapshotQuery {
         /// The place.
         place: NamePlace,
     },
-    /// Keeps the snapshot from its schedule, or ends that. Returns [`SnapshotAnswer::Held`]. Since wire version 33.
+    /// Keeps the snapshot from its schedule, or ends that. Returns [`SnapshotAnswer::Held`].
     Hold {
         /// The snapshot.
         id: SnapshotId,

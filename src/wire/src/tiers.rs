@@ -1,4 +1,4 @@
-//! The state of cold data, for operators. Since wire version 33.
+//! The state of cold data, for operators.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

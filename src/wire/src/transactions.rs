@@ -26,7 +26,7 @@ pub enum TransactionRequest {
     DropLinks(Vec<DetachedEntry>),
     /// Before the transaction of a limited client. Returns [`TransactionReply::Within`].
     IsWithin(InodeId, VolumeId),
-    /// Locks an unused number in this bucket, for a new directory. Returns [`TransactionReply::Prepared`]. From feature level 3 on.
+    /// Locks an unused number in this bucket, for a new directory. Returns [`TransactionReply::Prepared`].
     PrepareNumber(TransactionId, u8),
 }
 

@@ -52,11 +52,11 @@ pub enum VolumeTask {
     Label(MapVersion, LabelBatch),
     /// Dissolves labels from an inode number on. Returns [`TaskReply::Dissolved`].
     Dissolve(MapVersion, InodeId),
-    /// Returns [`TaskReply::Trash`], with files only for these volumes. Since feature level 4.
+    /// Returns [`TaskReply::Trash`], with files only for these volumes.
     MeasureTrash(BTreeSet<VolumeId>),
-    /// Takes files out of the trash, unless they expire after this time by now. Since feature level 4.
+    /// Takes files out of the trash, unless they expire after this time by now.
     EvictTrash(Vec<InodeId>, Timestamp),
-    /// From the minister that evicts these files: the same for their names. Since feature level 4.
+    /// From the minister that evicts these files: the same for their names.
     EvictNames(Vec<TrashId>, Timestamp),
 }
 
@@ -85,6 +85,6 @@ pub enum TaskReply {
     },
     /// What the last scan has found of each volume, without its nested ones.
     Trash(BTreeMap<VolumeId, TrashShare>),
-    /// Some names of [`VolumeTask::EvictNames`] stay, because they expire later: the last at this time. Since feature level 4.
+    /// Some names of [`VolumeTask::EvictNames`] stay, because they expire later: the last at this time.
     ExpiresLater(Timestamp),
 }

@@ -8,7 +8,6 @@ use ministry_roles::registry;
 use ministry_roles::storekeeper::Registered;
 use ministry_transport::Subject;
 use ministry_types::InodeId;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use tokio::sync::{oneshot, watch};
 
 use super::programs::{RECOVERS, call, mkdir, start_with, until_working};
@@ -72,10 +71,6 @@ pub fn play(run: &mut Run) -> Option<()> {
     run.world.pause(writer, PAUSE);
     expect(run, staged, |answer| *answer == Registered::Pending)?;
     expect(run, InodeId(staged.0 + 1), |answer| *answer == Registered::Removed)?;
-    run.world.wire_version_max = WIRE_VERSION_OF_LEVEL_4 - 1;
-    expect(run, staged, |answer| *answer == Registered::RemovedOrStaged)?;
-    expect(run, staged.shadow(0), |answer| *answer == Registered::Unknown)?;
-    run.world.wire_version_max = u32::MAX;
     until_working(run, 0).then_some(())?;
     expect(run, staged, |answer| matches!(answer, Registered::Exists(marks) if marks.len() == 1))?;
     let inline = call(run, |client| async move {

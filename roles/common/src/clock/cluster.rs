@@ -34,8 +34,8 @@ const FIRST_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Longest wait after a jump. The caller must still get its answer.
 const SETTLED_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// The time that an elector has told, and when. `None`: it is of a release that tells none.
-pub type Reading = Option<(Timestamp, Instant)>;
+/// The time that an elector has told, and when.
+pub type Reading = (Timestamp, Instant);
 
 /// The result of the last comparison.
 #[derive(Debug, Clone, Copy)]
@@ -180,23 +180,17 @@ impl ClusterClock {
         let (own, at, last) = (self.machine.now(), Instant::now(), *self.last.borrow());
         let steady_since = if self.has_jumped(own, &last) { at } else { last.steady_since };
         let reading = |node: &NodeId| match *node == me {
-            true => Some(Some((own, at))),
+            true => Some((own, at)),
             false => readings.get(node).copied(),
         };
         let answers: Vec<Reading> = electors.iter().filter_map(reading).collect();
-        let clocks = electors.len() - answers.iter().filter(|answer| answer.is_none()).count();
         let awake = self.suspensions.awake_for();
         let majority = |age_max: Duration| {
-            let young =
-                answers.iter().flatten().filter(|(_, read)| at - *read <= age_max.min(awake));
-            match clocks {
-                // All electors are of an older release.
-                0 if !electors.is_empty() => Majority::of(vec![own], 1),
-                _ => Majority::of(
-                    young.map(|(time, read)| later(*time, at - *read)).collect(),
-                    clocks,
-                ),
-            }
+            let young = answers.iter().filter(|(_, read)| at - *read <= age_max.min(awake));
+            Majority::of(
+                young.map(|(time, read)| later(*time, at - *read)).collect(),
+                electors.len(),
+            )
         };
         let (known, recent) =
             (majority(Duration::MAX), majority(CONFIRMS_FOR.min(at - steady_since)));
@@ -290,9 +284,9 @@ mod tests {
         }
 
         /// Hears other nodes, whose clocks are ahead by so many seconds.
-        fn hear(&mut self, clocks: &[(u8, Option<i64>)]) {
+        fn hear(&mut self, clocks: &[(u8, i64)]) {
             for (node, ahead) in clocks {
-                let reading = ahead.map(|ahead| (self.time(ahead), Instant::now()));
+                let reading = (self.time(*ahead), Instant::now());
                 self.readings.insert(NodeId([*node; 32]), reading);
             }
             let electors = [0, 1, 2].map(|node| NodeId([node; 32])).into();
@@ -306,9 +300,9 @@ mod tests {
         assert_eq!(rig.clock.confirmed_now(), None);
         rig.hear(&[]);
         assert_eq!(rig.clock.confirmed_now(), None);
-        rig.hear(&[(1, Some(0))]);
+        rig.hear(&[(1, 0)]);
         assert_eq!(rig.clock.confirmed_now(), Some(rig.time(0)));
-        rig.hear(&[(2, Some(0))]);
+        rig.hear(&[(2, 0)]);
         assert_eq!(rig.clock.confirmed_now(), None);
         assert_eq!(rig.clock.state(), ClockState::Wrong { ahead_seconds: 8 * DAY });
     }
@@ -317,16 +311,16 @@ mod tests {
     async fn a_jump_is_corrected_at_once_and_reported_if_it_lasts() {
         for jump in [8 * DAY, -8 * DAY] {
             let mut rig = Rig::new(0);
-            rig.hear(&[(1, Some(0)), (2, Some(0))]);
+            rig.hear(&[(1, 0), (2, 0)]);
             advance(Duration::from_secs(1)).await;
             rig.machine.1.store(jump, Ordering::Relaxed);
             assert_eq!((rig.clock.now(), rig.clock.confirmed_now()), (rig.time(0), None));
-            rig.hear(&[(1, Some(0)), (2, Some(0))]);
+            rig.hear(&[(1, 0), (2, 0)]);
             assert_eq!(rig.clock.state(), ClockState::Right);
             advance(REPORTED_AFTER).await;
             rig.hear(&[]);
             assert_eq!(rig.clock.state(), ClockState::Wrong { ahead_seconds: jump });
-            rig.hear(&[(1, Some(jump))]);
+            rig.hear(&[(1, jump)]);
             assert_eq!(rig.clock.state(), ClockState::Right);
             assert_eq!(rig.clock.confirmed_now(), Some(rig.time(jump)));
         }
@@ -335,21 +329,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_earlier_wrong_clock_does_not_confirm_the_next_one() {
         let mut rig = Rig::new(0);
-        rig.hear(&[(1, Some(8 * DAY)), (2, Some(0))]);
+        rig.hear(&[(1, 8 * DAY), (2, 0)]);
         advance(Duration::from_secs(1)).await;
         rig.machine.1.store(8 * DAY, Ordering::Relaxed);
         rig.hear(&[]);
         assert_eq!(rig.clock.confirmed_now(), None);
-        rig.hear(&[(2, Some(0))]);
-        assert_eq!(rig.clock.confirmed_now(), Some(rig.time(0)));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn nodes_of_an_older_release_do_not_count() {
-        let mut rig = Rig::new(DAY);
-        rig.hear(&[(1, None), (2, None)]);
-        assert_eq!(rig.clock.confirmed_now(), Some(rig.time(DAY)));
-        rig.hear(&[(1, Some(0))]);
+        rig.hear(&[(2, 0)]);
         assert_eq!(rig.clock.confirmed_now(), Some(rig.time(0)));
     }
 }

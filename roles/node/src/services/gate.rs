@@ -76,12 +76,8 @@ impl Gate<'_> {
                 };
                 refuse(checked.await, Response::Journal)
             }
-            Request::LateJournal { request, .. } => {
-                let checked = async {
-                    self.check(request.ministry, request.id.session).await?.journal(request).await
-                };
-                refuse(checked.await, Response::LateJournal)
-            }
+            // The service refuses these superseded calls.
+            Request::LateJournal { .. } | Request::Quota { .. } | Request::Watch { .. } => None,
             Request::ConditionalJournal { request, .. } => {
                 let checked = async {
                     self.check(request.ministry, request.id.session).await?.journal(request).await
@@ -163,10 +159,6 @@ impl Gate<'_> {
             Request::Capability { .. } | Request::Snapshot { .. } | Request::TrashBound { .. } => {
                 None
             }
-            Request::Quota { request: of } => refuse(
-                self.check_session(of.session).and(self.check_volume(of.volume)),
-                Response::Quota,
-            ),
             Request::Room { request: of, .. } => refuse(
                 self.check_session(of.session).and(self.check_volume(of.volume)),
                 Response::Room,
@@ -187,10 +179,6 @@ impl Gate<'_> {
                 refuse(checked.await, Response::BeginWatch)
             }
             // Its handler delivers only events below the grant's root.
-            Request::Watch { request: of } => {
-                let caller = allow(self.issued.grant.ids.admits(&of.caller));
-                refuse(caller.and(self.check_volume(of.volume)), Response::Watch)
-            }
             Request::WatchAuthors { request: of } => {
                 let caller = allow(self.issued.grant.ids.admits(&of.caller));
                 refuse(caller.and(self.check_volume(of.volume)), Response::WatchAuthors)

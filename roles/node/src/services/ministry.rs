@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use ministry_transport::{PeerIdentity, TimeSlices};
 use ministry_types::capabilities::{Capability, IssuedGrant};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, BATCH_CHANGES_MAX, OPERATION_TIMEOUT};
 use ministry_types::locks::LockProgress;
 use ministry_types::operations::ChangeResult;
@@ -46,6 +45,9 @@ use crate::replicas::Replicas;
 use crate::reporter::KnownUsage;
 use crate::services::admission::{Admission, Admitted, Cost};
 
+/// The answer of a method that a later one has replaced. Such a method stays, because tarpc numbers methods by position.
+const SUPERSEDED: Refusal = Refusal::Denied(FsError::NotSupported);
+
 /// What the connections of all clients share.
 pub(super) struct Ministries {
     pub log: ClusterLog,
@@ -62,7 +64,6 @@ pub(super) struct Ministries {
 pub(super) struct MinistryService {
     pub shared: Arc<Ministries>,
     pub peer: PeerIdentity,
-    pub wire_version: u32,
     pub activity: Arc<Activity>,
     /// `None`: the peer has all rights. The connection ends when this changes.
     pub grant: Option<IssuedGrant>,
@@ -294,11 +295,10 @@ impl Ministry for MinistryService {
     async fn late_journal(
         self,
         _: Context,
-        request: JournalRequest,
-        open: Vec<InodeId>,
+        _: JournalRequest,
+        _: Vec<InodeId>,
     ) -> Result<JournalReply, Refusal> {
-        let minister = self.minister(request.ministry).await?;
-        Box::pin(minister.late_journal(request, open, None, self.client())).await
+        Err(SUPERSEDED)
     }
 
     async fn conditional_journal(
@@ -309,7 +309,7 @@ impl Ministry for MinistryService {
         preconditions: Vec<ministry_types::operations::Preconditions>,
     ) -> Result<JournalReply, Refusal> {
         let minister = self.minister(request.ministry).await?;
-        Box::pin(minister.late_journal(request, open, Some(preconditions), self.client())).await
+        Box::pin(minister.late_journal(request, open, preconditions, self.client())).await
     }
 
     async fn outcome(
@@ -421,12 +421,8 @@ impl Ministry for MinistryService {
         self.minister(request.ministry).await?.recalls(request, self.client()).await
     }
 
-    async fn quota(
-        self,
-        context: Context,
-        request: QuotaRequest,
-    ) -> Result<Option<QuotaReply>, Refusal> {
-        Ok(self.room(context, request, false).await?.map(|reply| reply.quota))
+    async fn quota(self, _: Context, _: QuotaRequest) -> Result<Option<QuotaReply>, Refusal> {
+        Err(SUPERSEDED)
     }
 
     async fn room(
@@ -463,15 +459,17 @@ impl Ministry for MinistryService {
 
     async fn watch_authors(
         self,
-        context: Context,
+        _: Context,
         request: WatchRequest,
     ) -> Result<AuthoredReply, Refusal> {
-        self.watch(context, request).await.map(Into::into)
+        let root = self.grant.map_or(InodeId::ROOT, |issued| issued.grant.root());
+        Box::pin(self.minister(MinistryId::ROOT).await?.feed.watch(request, root))
+            .await
+            .map(Into::into)
     }
 
-    async fn watch(self, _: Context, request: WatchRequest) -> Result<WatchReply, Refusal> {
-        let root = self.grant.map_or(InodeId::ROOT, |issued| issued.grant.root());
-        Box::pin(self.minister(MinistryId::ROOT).await?.feed.watch(request, root)).await
+    async fn watch(self, _: Context, _: WatchRequest) -> Result<WatchReply, Refusal> {
+        Err(SUPERSEDED)
     }
 
     async fn tenure(self, _: Context, request: TenureRequest) -> Result<bool, Refusal> {
@@ -555,10 +553,8 @@ impl Ministry for MinistryService {
         // Without admission: requests that were admitted can wait for the caller's data.
         let served = Box::pin(async {
             let minister = self.minister(ministry).await?;
-            let knows_snapshots = self.wire_version >= WIRE_VERSION_OF_LEVEL_3;
-            let access = minister
-                .data_access((self.client(), session), &issued.grant, inode, knows_snapshots)
-                .await?;
+            let access =
+                minister.data_access((self.client(), session), &issued.grant, inode).await?;
             let key = self.shared.log.capability_key(self.client(), issued);
             Ok(access.map(|access| key.sign(inode, access)))
         });

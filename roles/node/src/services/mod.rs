@@ -128,7 +128,6 @@ impl ServiceRouter {
                 let activity = self.activities.of(peer, incoming.address);
                 let service = ministry::MinistryService {
                     shared: Arc::clone(&self.ministries),
-                    wire_version: incoming.wire_version,
                     grant,
                     peer,
                     activity,

@@ -10,7 +10,6 @@ use futures::future::{BoxFuture, join_all};
 use ministry_transport::{Peers, Service, Target};
 use ministry_types::NodeId;
 use ministry_types::cold::{Fragment, HolderRoom, SegmentId};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::{ClusterMap, NodeCondition};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::SEGMENT_BYTES;
@@ -86,8 +85,7 @@ impl NodeHolders {
             }
             Some((NodeCondition::Alive, address)) => {
                 let (target, service) = (Target::node(to, address), Service::Fragments);
-                let asked =
-                    self.peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, service, limit, there);
+                let asked = self.peers.call(target, service, limit, there);
                 asked.await.map_err(|_| unavailable("it does not answer"))?
             }
             Some((NodeCondition::Down, _)) => return Err(unavailable("it is down")),

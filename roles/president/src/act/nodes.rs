@@ -26,7 +26,7 @@ pub trait Nodes: Send + Sync {
         limit: Duration,
     ) -> BoxFuture<'_, Result<NodeReport, CallError>>;
 
-    /// Asks a node for its health. [`CallError::Unsendable`]: it is of an older release.
+    /// Asks a node for its health.
     fn checkup<'a>(
         &'a self,
         to: NodeId,

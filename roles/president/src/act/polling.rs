@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ministry_transport::CallError;
 use ministry_types::limits::{HEARTBEAT_INTERVAL, SUSPECT_AFTER};
 use ministry_types::{Incarnation, NodeId};
 use ministry_wire::node::Ping;
@@ -120,30 +119,20 @@ impl Polling {
                 .checked
                 .get(node)
                 .is_none_or(|at| at.is_some_and(|at| is_awaited || at.elapsed() >= interval));
-            if let Some(report) = last.report.as_ref().filter(|_| is_due) {
+            if is_due && last.report.is_some() {
                 self.checked.insert(*node, None);
-                self.examine(*node, report.incarnation, Arc::clone(&ended), is_awaited);
+                self.examine(*node, Arc::clone(&ended), is_awaited);
             }
         }
     }
 
-    fn examine(
-        &mut self,
-        to: NodeId,
-        process: Incarnation,
-        asked: Arc<BTreeSet<Incarnation>>,
-        is_awaited: bool,
-    ) {
+    fn examine(&mut self, to: NodeId, asked: Arc<BTreeSet<Incarnation>>, is_awaited: bool) {
         let (node, news) = (Arc::clone(&self.node), Arc::clone(&self.news));
         self.checkups.spawn(async move {
-            let (process, checkup) =
-                match node.calls.checkup(to, &asked, &node.balancer.large_ministries()).await {
-                    Ok(checkup) => {
-                        (checkup.incarnation, LastCheckup::Done { asked, checkup: checkup.into() })
-                    }
-                    Err(CallError::Unsendable { .. }) => (process, LastCheckup::Unsupported),
-                    Err(_) => return to,
-                };
+            let large = node.balancer.large_ministries();
+            let Ok(checkup) = node.calls.checkup(to, &asked, &large).await else { return to };
+            let process = checkup.incarnation;
+            let checkup = LastCheckup::Done { asked, checkup: checkup.into() };
             node.failure_detector.record_checkup(to, process, checkup);
             if is_awaited {
                 news.notify_one();

@@ -13,10 +13,8 @@ use ministry_wire::checkup::{Checkup, NodeHealth};
 /// The last checkup of a node's present process.
 #[derive(Debug, Clone, Default)]
 pub enum LastCheckup {
-    /// The node is of a release without checkups.
-    #[default]
-    Unsupported,
     /// The process has not answered this president yet.
+    #[default]
     Awaited,
     /// It has answered.
     Done {
@@ -32,7 +30,7 @@ impl LastCheckup {
     pub fn health(&self) -> Option<&NodeHealth> {
         match self {
             LastCheckup::Done { checkup, .. } => Some(&checkup.health),
-            LastCheckup::Unsupported | LastCheckup::Awaited => None,
+            LastCheckup::Awaited => None,
         }
     }
 
@@ -40,14 +38,13 @@ impl LastCheckup {
     pub fn load(&self) -> Option<&LoadDetails> {
         match self {
             LastCheckup::Done { checkup, .. } => Some(&checkup.load),
-            LastCheckup::Unsupported | LastCheckup::Awaited => None,
+            LastCheckup::Awaited => None,
         }
     }
 
     /// Returns whether the node has said all that it can say about these processes.
     pub fn covers<'a>(&self, processes: impl IntoIterator<Item = &'a Incarnation>) -> bool {
         match self {
-            LastCheckup::Unsupported => true,
             LastCheckup::Awaited => false,
             LastCheckup::Done { asked, .. } => processes.into_iter().all(|one| asked.contains(one)),
         }

@@ -32,7 +32,6 @@ fn judge(view: &View<'_>, node: NodeId, process: Incarnation) -> Option<bool> {
         return Some(true);
     }
     let own = match &view.last_reports.get(&node)?.checkup {
-        LastCheckup::Unsupported => return Some(true),
         LastCheckup::Awaited => return None,
         LastCheckup::Done { checkup, .. } => &checkup.history,
     };
@@ -43,7 +42,7 @@ fn judge(view: &View<'_>, node: NodeId, process: Incarnation) -> Option<bool> {
     }
     let witnesses = all.filter_map(|last| match &last.checkup {
         LastCheckup::Done { checkup, .. } => Some(&checkup.history),
-        LastCheckup::Unsupported | LastCheckup::Awaited => None,
+        LastCheckup::Awaited => None,
     });
     Some(own.is_current(process, witnesses))
 }

@@ -45,7 +45,7 @@ impl Chores {
         let (government, mut taken, mut decisions) = (view.government, BTreeSet::new(), Vec::new());
         self.resting_until.retain(|_, until| now < *until);
         self.turns.retain(|id, _| government.ministries().contains_key(id));
-        for &source in government.ministries().keys().filter(|_| government.can_spread()) {
+        for &source in government.ministries().keys() {
             let Some(chores) =
                 view.details(source).map(|of| &of.chores).filter(|of| !of.is_empty())
             else {

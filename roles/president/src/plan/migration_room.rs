@@ -20,7 +20,7 @@ fn room(reports: &LastReports, node: NodeId) -> Option<u64> {
 pub(crate) fn size(government: &Government, reports: &LastReports, id: MinistryId) -> Option<u64> {
     match &reports.get(&government.ministries().get(&id)?.minister?)?.checkup {
         LastCheckup::Done { checkup, .. } => checkup.state_bytes.get(&id).copied(),
-        LastCheckup::Unsupported | LastCheckup::Awaited => None,
+        LastCheckup::Awaited => None,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ministry_types::balance::{BalanceOrder, Mode, Rule, Step};
+use ministry_types::balance::{BalanceOrder, Mode, Resource, Rule, Step};
 use ministry_types::government::Divergence;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::OWNERSHIP_INTERVALS_MAX;
@@ -285,7 +285,12 @@ fn a_balancing_order_and_its_step_take_effect_together() {
         predicted: 500,
         write_cost: None,
     };
-    let balanced = |order| Order::Balanced { order: Box::new(order), step: step.clone() };
+    let balanced = |order| Order::Relieve {
+        order: Box::new(order),
+        step: step.clone(),
+        resource: Resource::Cpu,
+        buckets: None,
+    };
     let stale = Order::Appoint { ministry: ONE, minister: node(2), succeeds: Epoch(0) };
     assert_refused(world.order(balanced(stale)), "newer appointment");
     let order = balanced(world.request(split(10, &[]), "/a").unwrap());

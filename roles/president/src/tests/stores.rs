@@ -104,17 +104,6 @@ fn a_group_waits_for_what_each_answering_node_has_witnessed_since_the_restart() 
 }
 
 #[test]
-fn a_node_of_an_older_release_is_believed() {
-    let mut world = World::restarted(3);
-    world.tell(0, None, 0);
-    world.tell(1, None, 0);
-    assert!(world.groups_wait());
-    world.last_reports.get_mut(&node(2)).unwrap().checkup = LastCheckup::Unsupported;
-    world.settle();
-    assert_eq!(world.masters(), [2].into());
-}
-
-#[test]
 fn groups_of_a_converted_cluster_name_no_process_and_begin_anew() {
     let mut world = World::restarted(3);
     let groups = vec![Vec::from_iter((0..3).map(|i| (node(i), Incarnation(0)))); 4];

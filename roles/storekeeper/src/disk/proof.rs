@@ -20,10 +20,6 @@ pub enum Registered {
     Exists(Vec<TruncateMark>),
     /// The file is staged or inline. A client stores such content first, and the log learns its mark afterwards.
     Pending,
-    /// It has none with this number, but its minister is of release 0.2.0, and cannot tell a removed file from a staged one.
-    RemovedOrStaged,
-    /// The number is that of a shadow, and a minister of release 0.2.0 does not list these.
-    Unknown,
 }
 
 impl Registered {
@@ -32,9 +28,7 @@ impl Registered {
         match self {
             Registered::Removed => None,
             Registered::Exists(marks) => Some(marks.last().map_or(0, |mark| mark.sequence)),
-            Registered::Pending | Registered::RemovedOrStaged | Registered::Unknown => {
-                Some(u64::MAX)
-            }
+            Registered::Pending => Some(u64::MAX),
         }
     }
 
@@ -60,23 +54,9 @@ impl Proof {
         // The slot of a shadow is used again.
         let is_replaced = |newest| object.inode.is_shadow() && newest != sequence;
         Proof::given(
-            *logged != Registered::Unknown && logged.sequence().is_none_or(is_replaced),
+            logged.sequence().is_none_or(is_replaced),
             object,
             "its ministry has removed it",
-        )
-    }
-
-    /// The ministry lacks the file, and one of these members has its tombstone. They are in sync or have left last, so that one would
-    /// have refused staged content, which the client then gives to the ministry.
-    pub fn of_tombstone(
-        object: ObjectId,
-        holders: &[NodeId],
-        logged: &Registered,
-    ) -> Option<Proof> {
-        Proof::given(
-            *logged == Registered::RemovedOrStaged && !holders.is_empty(),
-            object,
-            "its ministry lacks it, and a member has removed it",
         )
     }
 
@@ -112,8 +92,7 @@ impl Proof {
         Proof::given(is_lost, object, "the copy has lost its header")
     }
 
-    /// Nothing shows that the store is the one that was in sync: it is new, foreign, or has gone back in time. A node of
-    /// release bdb654a does not tell what it has, and counts as such a store.
+    /// Nothing shows that the store is the one that was in sync: it is new, foreign, or has gone back in time.
     pub fn of_unknown_store(object: ObjectId) -> Proof {
         Proof { object, ground: "the store is not the one that was in sync" }
     }
@@ -164,12 +143,10 @@ mod tests {
             (file, Registered::Removed, true, true),
             (file, Registered::Exists(Vec::new()), false, true),
             (file, Registered::Pending, false, false),
-            (file, Registered::RemovedOrStaged, false, false),
             (file, at(4), false, true),
             (file, at(5), false, false),
             (file, at(6), false, false),
             (file.shadow(0), Registered::Removed, true, true),
-            (file.shadow(0), Registered::Unknown, false, false),
             (file.shadow(0), at(5), false, false),
             (file.shadow(0), at(6), true, true),
         ] {

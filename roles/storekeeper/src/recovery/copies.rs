@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join_all;
 use ministry_storage::{DAMAGED_DIGEST, Digest};
-use ministry_transport::data_stream::{ANSWER_WITHIN, DataStreamError};
+use ministry_transport::data_stream::ANSWER_WITHIN;
 use ministry_types::limits::BLOCK_BYTES;
 use ministry_types::stores::Replica;
 use ministry_types::{Epoch, NodeId, ObjectId, PgId, TruncateMark};
@@ -24,13 +24,12 @@ use crate::replication::Replication;
 use crate::replication::forwarding::{Delivery, deliver};
 use crate::replication::loans::lend;
 
-/// Stands for a damaged block with [`NO_CHECKSUM`](crate::disk::local::NO_CHECKSUM) in the reply to a comparison. A master
-/// of an earlier release takes it for a block that differs.
+/// Stands for a damaged block with [`NO_CHECKSUM`](crate::disk::local::NO_CHECKSUM) in the reply to a comparison.
 const TIED_DIGEST: Digest = [0xfe; 16];
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// A reply. `None`: the member has left the group's in-sync set meanwhile, or its release lacks the request.
+/// A reply. `None`: the member has left the group's in-sync set meanwhile.
 pub(super) type Reply = Option<(DataOutcome, Bytes)>;
 
 /// Sends a request of a master to another member. One that is in sync is asked until it replies, any other once.
@@ -62,7 +61,6 @@ pub(super) async fn ask(
             ) => Err(waiting(error.to_string())),
             Err(error) => Err(error),
         },
-        Err(DataStreamError::Unsendable(_)) => Ok(None),
         Err(error) => Err(waiting(error.to_string())),
     }
 }
@@ -179,12 +177,12 @@ impl Copies<'_> {
         node == self.me() || view.in_sync_slaves(self.pg(), self.since).contains(&node)
     }
 
-    /// Fails if a member that has given no reply has left. Only otherwise does its silence mean that its release lacks the request.
+    /// Fails if a member is neither in sync nor returning.
     pub(super) fn ensure_present(&self, node: NodeId) -> Result<(), Failure> {
         let is_joining = self.recovery.replication.groups.is_joining(self.pg(), node);
         match is_joining || self.is_in_sync(node) {
             true => Ok(()),
-            false => Err(Failure::Failed(format!("node {} has left", node.short()))),
+            false => Err(Failure::left(node)),
         }
     }
 
@@ -239,7 +237,7 @@ impl Copies<'_> {
         } else {
             let delivery = Delivery { replication, node, since: self.since, number: 0 };
             match deliver(&delivery, request, &payload, |_| {}).await {
-                Ok(None) => return Err(Failure::Failed(format!("node {} has left", node.short()))),
+                Ok(None) => return Err(Failure::left(node)),
                 delivered => delivered.map(drop),
             }
         };
@@ -272,8 +270,7 @@ impl Copies<'_> {
             return self.mend(node, Mend::ForgetRemovals).await;
         }
         let reply = self.send(node, self.request(DataAction::Mend(Mend::ForgetRemovals))).await?;
-        let keeps = || format!("node {} has left, or must be upgraded", node.short());
-        reply.map(drop).ok_or_else(|| Failure::Failed(keeps()))
+        reply.map(drop).ok_or_else(|| Failure::left(node))
     }
 
     /// Sends a [`DataAction::Compare`] for its effect on the truncations of a node.
@@ -296,7 +293,7 @@ impl Copies<'_> {
         self.align(node, DataAction::Compare { offset: 0, blocks: 0, align: None }, marks).await
     }
 
-    /// Returns what a node has. `None`: it has left, or its release does not tell.
+    /// Returns what a node has. `None`: it has left.
     pub(super) async fn examine(&self, node: NodeId) -> Result<Option<Replica>, Failure> {
         examined(self.ask(node, DataAction::Examine).await?)
     }

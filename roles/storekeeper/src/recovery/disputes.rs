@@ -4,8 +4,7 @@
 //!
 //! # Failure modes
 //!
-//! A record is stored within three seconds, from feature level 3 on. A master without it serves its own bytes until it has
-//! compared them.
+//! A record is stored within three seconds. A master without it serves its own bytes until it has compared them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -41,6 +41,11 @@ pub(super) struct Victim {
 }
 
 impl Failure {
+    /// Returns the failure for a member that has left the group during the work.
+    pub(super) fn left(node: NodeId) -> Failure {
+        Failure::Failed(format!("node {} has left", node.short()))
+    }
+
     /// Converts an error of a node.
     pub(super) fn at(node: NodeId, error: DataError) -> Failure {
         match error {

@@ -60,7 +60,7 @@ fn read(recovery: &Recovery, object: ObjectId, action: &DataAction) -> Ranges {
     }
 }
 
-/// Asks a member that is in sync or returns. If its release has no record, all these bytes count.
+/// Asks a member that is in sync or returns. If it gives no record, all these bytes count.
 async fn ask(
     copies: Copies<'_>,
     node: NodeId,

@@ -3,8 +3,7 @@
 //!
 //! # Failure modes
 //!
-//! A store that goes back by less than about a second of changes is not noticed. A node of an older release is told
-//! nothing.
+//! A store that goes back by less than about a second of changes is not noticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use ministry_transport::data_stream::DataStreamError;
 use ministry_types::government::NodeCondition;
 use ministry_types::{Epoch, NodeId, PgId};
 use ministry_wire::data::{DataAction, DataError, DataRequest};
@@ -55,15 +53,14 @@ pub async fn generations(replication: Arc<Replication>) {
         let action = DataAction::Witness { process: view.incarnation, generation };
         let request = DataRequest::of_group(PgId::default(), Epoch::default(), action);
         let sent = alive.map(async |(node, address)| {
-            match replication
-                .streams
-                .request(node, address, request.clone(), Bytes::new(), INTERVAL / 2)
-                .await
-            {
-                Ok((reply, _)) => reply.result.is_ok().then_some((node, generation)),
-                Err(DataStreamError::Unsendable(_)) => Some((node, generation)),
-                Err(_) => None,
-            }
+            let sent = replication.streams.request(
+                node,
+                address,
+                request.clone(),
+                Bytes::new(),
+                INTERVAL / 2,
+            );
+            sent.await.is_ok_and(|(reply, _)| reply.result.is_ok()).then_some((node, generation))
         });
         let heard = join_all(sent).await;
         told.extend(heard.into_iter().flatten());

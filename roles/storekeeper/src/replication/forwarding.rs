@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_transport::data_stream::DataStreamError;
-use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::{Epoch, NodeId};
 use ministry_wire::data::cold::ColdAction;
 use ministry_wire::data::{
@@ -236,8 +235,8 @@ pub enum Attempt {
     Unanswered(String),
 }
 
-/// Sends a request to a member until it replies. `None`: the member is no longer needed, or its release lacks the
-/// request. `note` is called with each attempt that does not end the request.
+/// Sends a request to a member until it replies. `None`: the member is no longer needed.
+/// `note` is called with each attempt that does not end the request.
 pub async fn deliver(
     delivery: &Delivery<'_>,
     mut request: DataRequest,
@@ -319,11 +318,6 @@ pub async fn deliver(
                     replication.groups.fail_joining(pg, node, &error.to_string());
                 }
                 Attempt::Rejected(format!("node {}: {error}", node.short()))
-            }
-            Err(DataStreamError::Unsendable(_))
-                if request.action.wire_version() > WIRE_VERSION_MIN =>
-            {
-                return Ok(None);
             }
             Err(error) => Attempt::Unanswered(error.to_string()),
         };

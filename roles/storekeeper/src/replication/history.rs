@@ -12,7 +12,7 @@ use super::missed::Missed;
 use crate::disk::local::ALL_BYTES;
 
 /// The range in the record of an allocation. That replaces no byte, so a difference in its real range is damage, which no
-/// master may spread. The range is empty and begins with a block, so a master of an earlier release copies nothing either.
+/// master may spread. The range is empty and begins with a block, so it covers none.
 pub const ALLOCATION: Range<u64> = BLOCK_BYTES as u64..BLOCK_BYTES as u64;
 
 /// With more periods, the oldest two become one.

@@ -10,19 +10,23 @@ use crate::{Environment, Registered as Logged};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::data_path::DataPath;
-use ministry_roles::president::{LastReport, LastReports, View, group_members, replicas};
+use ministry_roles::president::{
+    LastCheckup, LastReport, LastReports, View, ended_processes, group_members, replicas,
+};
 use ministry_roles_government::{Government, Order, OrderReply, Proposal};
 use ministry_storage::{ChunkStore, ChunkStoreOptions, HOLE_DIGEST, MemoryDisk};
 use ministry_transport::BoxedStream;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_transport::data_stream::{DataConnector, DataStreams};
-use ministry_types::format::{FeatureLevel, WIRE_VERSION};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, NodeCondition, NodeProfile};
 use ministry_types::placement::{GroupChange, PlacementGroup};
 use ministry_types::settings::RecoverySettings;
+use ministry_types::stores::StoreHistory;
 use ministry_types::{
     ClientId, ClusterId, Incarnation, InodeId, LogIndex, NodeId, ObjectId, PgId, ShardId, Timestamp,
 };
+use ministry_wire::checkup::Checkup;
 use ministry_wire::hello::{PeerIdentity, Subject};
 use ministry_wire::node::{DiskReport, NodeReport};
 use parking_lot::Mutex;
@@ -205,12 +209,8 @@ struct Dial {
 }
 
 impl DataConnector for Dial {
-    fn connect(
-        &self,
-        to: NodeId,
-        _: SocketAddr,
-    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>> {
-        async move { Ok((self.network.open(to, self.me)?, WIRE_VERSION)) }.boxed()
+    fn connect(&self, to: NodeId, _: SocketAddr) -> BoxFuture<'_, Result<BoxedStream, String>> {
+        async move { self.network.open(to, self.me) }.boxed()
     }
 }
 
@@ -345,7 +345,6 @@ impl Cluster {
     /// Splits a group. Returns the number of its upper half.
     pub(super) fn split(&self, pg: u32) -> u32 {
         let map = self.president.map();
-        self.president.give(Order::SetLevel { level: FeatureLevel(2) });
         let groups = vec![(PgId(pg), map.pgs.groups[pg as usize].epoch)];
         let reply = self.president.give(Order::SplitGroups { groups });
         assert!(matches!(reply, OrderReply::Epoch(_)), "{reply:?}");
@@ -575,6 +574,7 @@ impl President {
         };
         let (authority, initial_nodes) = ("authority".to_owned(), u32::from(count));
         president.give(Order::Found { cluster: CLUSTER, authority, initial_nodes });
+        president.give(Order::SetLevel { level: FeatureLevel::SUPPORTED });
         president
     }
 
@@ -593,7 +593,7 @@ impl President {
             offers_metadata: false,
             storage_weight: 1.0,
             version: "test".to_owned(),
-            feature_level: 1,
+            feature_level: FeatureLevel::SUPPORTED.0,
             stores: None,
         };
         self.give(Order::Register { node: id, profile });
@@ -653,6 +653,19 @@ impl President {
             );
         }
         let government = self.government.lock().clone();
+        // Each node says that its store has all that its earlier processes have synced.
+        let asked = Arc::new(ended_processes(&government, &reports));
+        for (id, last) in &mut reports {
+            let processes = asked.iter().map(|process| (*process, 0)).collect();
+            let checkup = Checkup {
+                incarnation: self.nodes.lock()[id].incarnation,
+                health: Default::default(),
+                history: StoreHistory { processes, ..Default::default() },
+                state_bytes: Default::default(),
+                load: Default::default(),
+            };
+            last.checkup = LastCheckup::Done { asked: Arc::clone(&asked), checkup: checkup.into() };
+        }
         let view = View {
             in_office: Duration::MAX,
             recovery: Default::default(),

@@ -4,15 +4,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use ministry_client::{Caller, Client, FsError, InodeId};
 use ministry_types::balance::Limit;
-use ministry_types::format::FeatureLevel;
 use ministry_types::grants::Squash;
 use ministry_types::pools::PoolId;
-use ministry_types::snapshots::{Schedule, Snapshots};
-use ministry_wire::snapshots::SnapshotRequest;
+use ministry_types::snapshots::Schedule;
 use toml::Spanned;
 
 use super::file::{self, BalanceMode, Count, FsPath, Ids, Keep, Period, Settings, Size, User};
@@ -21,17 +18,6 @@ use crate::{Access, Failure, operator, retention, snapshots, tiers, volumes};
 
 fn entry<T>(value: T) -> Spanned<T> {
     Spanned::new(0..0, value)
-}
-
-pub(super) async fn level(access: &mut Access) -> Result<FeatureLevel, Failure> {
-    Ok(access.read(|client, context| async move { client.levels(context).await }).await?.cluster)
-}
-
-pub(super) async fn snapshots(access: &mut Access) -> Result<Arc<Snapshots>, Failure> {
-    match level(access).await? >= FeatureLevel::SNAPSHOTS {
-        true => Ok(snapshots::ask(access, &SnapshotRequest::List).await?.table),
-        false => Ok(Arc::default()),
-    }
 }
 
 /// Returns the present paths of those directories that have one. It fails rather than leave out any other.
@@ -56,7 +42,7 @@ async fn paths(
 pub async fn read(access: &mut Access) -> Result<Settings, Failure> {
     let (volumes, status) = (volumes::volumes(access).await?, access.status().await?);
     let (snapshots, bounds) =
-        (snapshots(access).await?, retention::read(access).await?.trash_bounds);
+        (snapshots::table(access).await?, retention::read(access).await?.trash_bounds);
     let (grants, tiers) = (volumes::grants(access).await?, tiers::read(access).await?);
     let tops = status.map.ministries.values().map(|ministry| ministry.root);
     access.renew();

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use ministry_client::{Caller, Client, FileKind, FsError, InodeId};
 use ministry_types::balance::BalanceOrder;
-use ministry_types::format::FeatureLevel;
 use ministry_types::pools::PoolId;
 use ministry_types::quota::Quota;
 use ministry_types::retention::Retention;
@@ -21,7 +20,7 @@ use toml::Spanned;
 
 use super::file::{self, Count, Keep, Mistake, Period, Settings, Size};
 use super::steps::Step;
-use super::{export, links, tiers};
+use super::{links, tiers};
 use crate::snapshots::expiring;
 use crate::{Access, Failure, operator, retention, volumes};
 
@@ -37,7 +36,6 @@ enum Found {
 
 /// The state of the cluster, as far as a file concerns it.
 pub struct Present {
-    level: FeatureLevel,
     status: Status,
     volumes: Volumes,
     snapshots: Arc<Snapshots>,
@@ -116,9 +114,8 @@ impl Present {
         access.renew();
         Ok(Present {
             volumes,
-            level: export::level(access).await?,
             status: access.status().await?,
-            snapshots: export::snapshots(access).await?,
+            snapshots: crate::snapshots::table(access).await?,
             retention: retention::read(access).await?,
             tiers: crate::tiers::read(access).await?,
             clients: volumes::grants(access).await?.keys().map(ToString::to_string).collect(),
@@ -143,9 +140,6 @@ impl Present {
     /// hinder new volumes and pools.
     pub fn plan(&self, wanted: &Settings) -> Result<Plan, Mistake> {
         let (mut plan, mut made) = (Plan::new(), BTreeSet::new());
-        if let Some(tier) = wanted.tiers.first().filter(|_| self.level < FeatureLevel::TIERS) {
-            return Err(Mistake::of(tier, "a tier needs feature level 4"));
-        }
         plan.extend(
             tiers::missing((&self.tiers, &self.status.map), wanted)?
                 .into_iter()
@@ -271,9 +265,6 @@ impl Present {
             id.and_then(|id| self.retention.trash_bounds.get(&id)).map(|of| Size(of.max_bytes));
         if let Some(bound) = wanted.trash_max_bytes.filter(|bound| Some(*bound) != old) {
             retention::check_bound(bound.0).map_err(|why| Mistake::of(entry, why))?;
-            if self.level < FeatureLevel::RETENTION {
-                return Err(Mistake::of(entry, "trash_max_bytes needs feature level 4"));
-            }
             plan.push((
                 Step::TrashBound(path.clone(), bound.0),
                 change(path, "a trash of at most", old, bound),
@@ -284,9 +275,6 @@ impl Present {
 
     fn plan_schedule(&self, volume: &file::Volume) -> Result<Option<(Step, String)>, Mistake> {
         let (Some(entry), path) = (&volume.schedule, &volume.path.0) else { return Ok(None) };
-        if self.level < FeatureLevel::SNAPSHOTS {
-            return Err(Mistake::of(entry, "a schedule needs feature level 3"));
-        }
         let (id, wanted) = (self.inode(path).map(VolumeId), Schedule::from(*entry.get_ref()));
         let old = id.and_then(|id| self.snapshots.schedules.get(&id)).map(|(old, _)| *old);
         let mut text = change(path, "snapshots", old.map(schedule_text), schedule_text(wanted));

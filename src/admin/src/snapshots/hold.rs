@@ -25,18 +25,10 @@ impl SnapshotHold {
     pub async fn begin(view: SnapshotView) -> SnapshotHold {
         let mut hold = SnapshotHold { view, holder: rand::random(), renewal: JoinSet::new() };
         let (view, holder) = (hold.view.clone(), hold.holder);
-        let snapshot = view.snapshot();
-        let is_rotated = snapshot.is_scheduled || snapshot.name.starts_with(SCHEDULED_PREFIX);
         let mut last = timeout(PATIENCE, view.hold(holder)).await.unwrap_or(Err(FsError::TimedOut));
-        if last == Err(FsError::NotSupported) && is_rotated && !snapshot.is_pinned {
-            eprintln!(
-                "warning: until the upgrade is finalized, a schedule can delete this snapshot while it is read: see 'ministryctl snapshot pin'"
-            );
-        }
         hold.renewal.spawn(async move {
             while last != Err(FsError::Stale) {
-                let is_settled = matches!(last, Ok(()) | Err(FsError::NotSupported));
-                sleep(if is_settled { RENEWAL_PAUSE } else { RETRY_PAUSE }).await;
+                sleep(if last.is_ok() { RENEWAL_PAUSE } else { RETRY_PAUSE }).await;
                 last = view.hold(holder).await;
             }
         });

@@ -13,7 +13,7 @@ use ministry_types::text::{PathText, printable};
 use super::restored_volumes;
 use crate::argument::{Argument, Last, explain};
 use crate::connection::{connect_with, mounting_user};
-use crate::{Failure, Options, volumes};
+use crate::{Access, Failure, Options, volumes};
 
 /// The size of the client's caches. Everything is used only once.
 const CACHE_BYTES: usize = 16 << 20;
@@ -96,7 +96,7 @@ impl<'a> Reader<'a> {
 
     /// Adds the snapshots of removed volumes, by the paths at which these were created.
     async fn find_removed(&mut self) -> Result<(), Failure> {
-        let access = &mut super::open(self.options).await?;
+        let access = &mut Access::open(self.options)?;
         let table = super::table(access).await?;
         for volume in volumes::volumes(access).await?.iter().filter(|of| table.has_any(of.id)) {
             if let Ok(below) = self.path.strip_prefix(&volume.path)

@@ -21,7 +21,7 @@ use super::{UNDO_PREFIX, guards, with_suffix};
 use crate::argument::explain;
 use crate::copying::{self, attend, interrupted, require_all, summarize};
 use crate::target::Directory;
-use crate::{Failure, volumes};
+use crate::{Access, Failure, volumes};
 
 /// Number of paths that are checked for their users.
 const CHECKED_MAX: usize = 100_000;
@@ -66,7 +66,7 @@ impl<'a> Copier<'a> {
         let mut volumes = None;
         if reader.is_operator() {
             volumes = Some(RestoredVolumes::new(
-                volumes::volumes(&mut super::open(reader.options).await?).await?,
+                volumes::volumes(&mut Access::open(reader.options)?).await?,
             ));
         }
         Ok(Copier { reader, snapshot, below, kind: found.kind, source, target, volumes, hold })
@@ -266,7 +266,7 @@ async fn take_undo_snapshot(reader: &Reader<'_>) -> Result<Option<String>, Failu
     let (Some(_), Some(top)) = (reader.live(&reader.path).await?, reader.live(&path).await?) else {
         return Ok(None);
     };
-    let access = &mut super::open(reader.options).await?;
+    let access = &mut Access::open(reader.options)?;
     let volume = super::prepare(access, &Directory { path, inode: top.inode }).await?;
     let table = super::table(access).await?;
     let name = super::unused_name(&table, volume, &format!("{UNDO_PREFIX}{}", super::time_name()));
@@ -302,7 +302,7 @@ pub async fn clone(
         };
         client.sync_all().await.map_err(failed)?;
         volumes::ensure_volume(
-            &mut super::open(options).await?,
+            &mut Access::open(options)?,
             &Directory { path: to.clone(), inode: top.inode },
         )
         .await?;

@@ -106,7 +106,7 @@ impl RestoredVolumes {
 
 /// Makes a directory a volume, with those settings of a removed one that it lacks. The schedule moves to it.
 async fn succeed(options: &Options, old: &Volume, top: &Directory) -> Result<(), Failure> {
-    let access = &mut super::open(options).await?;
+    let access = &mut Access::open(options)?;
     let new = volumes::ensure_volume(access, top).await?;
     for setting in old.settings.iter() {
         if new.settings.iter().all(|present| present.word() != setting.word()) {

@@ -81,7 +81,7 @@ impl Input {
         self
     }
 
-    /// Raises the cluster from the level of the last release to this one.
+    /// Gives the cluster the default waiting times that adapt.
     pub(super) fn upgraded(mut self) -> Input {
         (self.level, self.state.settings) =
             (FeatureLevel::SUPPORTED, self.state.settings.upgraded());

@@ -1,4 +1,4 @@
-//! The rules of feature level 3: disks, sizes, and waiting times that adapt.
+//! The rules for disks, sizes, and waiting times that adapt.
 
 use std::time::Duration;
 

@@ -15,12 +15,12 @@ impl Client {
         inode: InodeId,
     ) -> Result<InodeFlags, FsError> {
         match self.stored_xattr(caller, inode, FLAGS_XATTR).await {
-            Err(FsError::NoAttribute | FsError::NotSupported) => Ok(InodeFlags::default()),
+            Err(FsError::NoAttribute) => Ok(InodeFlags::default()),
             letters => Ok(InodeFlags::from_letters(&letters?)),
         }
     }
 
-    /// Sets them, as `chattr` does. Only root may, from feature level 3 on.
+    /// Sets them, as `chattr` does. Only root may.
     pub async fn set_inode_flags(
         &self,
         caller: &Caller,

@@ -45,12 +45,6 @@ fn count_changes(result: &'static str, count: usize) {
 }
 
 impl Client {
-    /// Returns whether a call has shown that the cluster has the feature level for [`Client::waiting`].
-    #[doc(hidden)]
-    pub fn outlasts_outages(&self) -> bool {
-        self.core.sessions.outlasts_outages()
-    }
-
     /// Returns how often this client could not apply changes that it had accepted.
     #[doc(hidden)]
     pub fn loss_count(&self) -> u64 {
@@ -60,7 +54,7 @@ impl Client {
     /// Runs some work. If `is_hard`, its calls wait for the cluster without a time limit. Tasks that it starts do not.
     #[doc(hidden)]
     pub fn waiting<F: Future>(&self, is_hard: bool, work: F) -> TaskLocalFuture<bool, F> {
-        with_patience(is_hard && self.outlasts_outages(), work)
+        with_patience(is_hard, work)
     }
 
     /// Goes on with work that nobody waits for any more. It gets the outcomes of the changes that it has sent, and

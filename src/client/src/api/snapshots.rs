@@ -14,7 +14,7 @@ impl Client {
         match self.core.snapshots.ask(SnapshotQuery::List(root)).await {
             Ok(SnapshotAnswer::List(all)) => Ok(all),
             Ok(other) => Err(unexpected("snapshots", &other)),
-            Err(FsError::NotFound | FsError::NotSupported) => Ok(Vec::new()),
+            Err(FsError::NotFound) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
     }

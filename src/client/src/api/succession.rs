@@ -86,15 +86,6 @@ impl Client {
         self.core.sessions.pending.losses.take_harmed(take);
     }
 
-    /// Returns whether the cluster lets a successor inherit locks.
-    pub fn can_hand_over(&self) -> bool {
-        self.core
-            .sessions
-            .all()
-            .iter()
-            .all(|session| session.can_be_suspended() || !session.is_open())
-    }
-
     /// Returns the leases on locks. Then returns whether a successor can take over without fences. No call may run.
     pub async fn come_to_rest(&self) -> bool {
         let sessions = &self.core.sessions;
@@ -102,7 +93,6 @@ impl Client {
         self.core.locks.return_all_leases().await
             && sessions.files.locks.is_at_rest()
             && sessions.are_all_open()
-            && self.can_hand_over()
             && self.has_sent_all()
     }
 

@@ -9,7 +9,6 @@ mod walk;
 mod work_files;
 
 use futures::future::try_join_all;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::trash::TrashChange;
 use ministry_types::{Caller, FileKind, FsError, InodeId, Timestamp};
 use parking_lot::Mutex;
@@ -135,15 +134,12 @@ impl Client {
                 return Attempt::NotDone(Refused::Denied(FsError::Stale));
             };
             ministries
-                .attempt_since(WIRE_VERSION_OF_LEVEL_4, owner, |client, context| async move {
+                .attempt(owner, |client, context| async move {
                     client.trash_bound(context, owner, directory).await
                 })
                 .await
         };
-        match Box::pin(timed("quota", |_| ministries.until_answered(attempt))).await {
-            Err(FsError::NotSupported) => Ok(None),
-            bound => bound,
-        }
+        Box::pin(timed("quota", |_| ministries.until_answered(attempt))).await
     }
 
     /// Removes the selected names for good. Needs root and an operator's certificate.

@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use ministry_transport::trace::{self, Stage};
 use ministry_transport::{CallError, Peers, Service, Suspects, Target};
 use ministry_types::coordination::INSTANCE_BYTES;
-use ministry_types::format::{FeatureLevel, WIRE_VERSION_MIN};
+use ministry_types::format::FeatureLevel;
 use ministry_types::government::{ClusterMap, MinistryCondition};
 use ministry_types::grants::{Grant, bind_session};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
@@ -215,22 +215,8 @@ impl Ministries {
     /// # Cancel safety
     ///
     /// Dropping the future leaves the outcome unknown.
-    pub fn attempt<T, F>(
+    pub async fn attempt<T, F>(
         &self,
-        ministry: MinistryId,
-        call: impl FnOnce(MinistryClient, Context) -> F,
-    ) -> impl Future<Output = Attempt<T>>
-    where
-        F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
-    {
-        self.attempt_since(WIRE_VERSION_MIN, ministry, call)
-    }
-
-    /// Makes one attempt of a request that exists since this wire version. For an older minister, it is denied with
-    /// [`FsError::NotSupported`].
-    pub async fn attempt_since<T, F>(
-        &self,
-        wire_version: u32,
         ministry: MinistryId,
         call: impl FnOnce(MinistryClient, Context) -> F,
     ) -> Attempt<T>
@@ -242,13 +228,7 @@ impl Ministries {
             return Attempt::NotDone(Refused::NobodyKnown);
         };
         // Boxed, because the futures that contain it are moved, and would be as large.
-        let call = Box::pin(self.peers.call_since(
-            wire_version,
-            route.target,
-            Service::Client,
-            ATTEMPT_TIMEOUT,
-            call,
-        ));
+        let call = Box::pin(self.peers.call(route.target, Service::Client, ATTEMPT_TIMEOUT, call));
         let answer = tokio::select! {
             biased;
             answer = call => answer,
@@ -257,9 +237,6 @@ impl Ministries {
         let error = match answer {
             Ok(Ok(value)) => return Attempt::Done(value),
             Ok(Err(refusal)) => return self.refused(ministry, route, refusal),
-            Err(CallError::Unsendable { .. }) if wire_version > WIRE_VERSION_MIN => {
-                return Attempt::NotDone(Refused::Denied(FsError::NotSupported));
-            }
             Err(error) => error,
         };
         tracing::debug!(%ministry, %error, "no answer from the minister");

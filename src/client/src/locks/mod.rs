@@ -42,7 +42,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::acquisition::LockAcquisition;
 use self::lease::{LockRouter, return_leases};
 use self::polls::LockPolls;
-pub use self::request::{LockConflict, LockRequest, WaitFor};
+use self::request::{LockConflict, LockRequest};
 use crate::cluster::deadline::timed;
 use crate::files::lock_book::{Key, LockBook};
 use crate::files::locked_ranges::LockedRanges;

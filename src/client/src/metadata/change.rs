@@ -165,10 +165,8 @@ impl Metadata {
     /// Finds out what has become of an unanswered change of a flush, whose term has ended. Unless it was made in that term, the
     /// flush fails, and begins again if the file is unchanged.
     async fn end_flush_change(&self, session: &Arc<Session>, id: RequestId) -> ChangeAttempt {
-        if session.can_be_suspended() {
-            // Only the end of the session keeps the request from being carried out later.
-            self.sessions.lost(session);
-        }
+        // Only the end of the session keeps the request from being carried out later.
+        self.sessions.lost(session);
         let outcome = self.sessions.outcome(session, id).await;
         ChangeAttempt::Answered(outcome.ok().flatten().unwrap_or(Err(FsError::Damaged)))
     }

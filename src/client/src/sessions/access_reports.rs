@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use ministry_namespace::access_is_due;
-use ministry_types::format::FeatureLevel;
 use ministry_types::operations::AccessTimes;
 use ministry_types::{Attributes, MinistryId};
 use ministry_wire::minister::{ACCESSES_AT_ONCE, AccessesRequest, CachedAccess};
@@ -21,12 +20,6 @@ const GATHER: Duration = Duration::from_millis(50);
 /// A silent minister delays the reports to others by no more than this.
 const ROUND_MAX: Duration = Duration::from_millis(750);
 
-impl Session {
-    pub(super) fn batches_accesses(&self) -> bool {
-        self.journal.allowed_level() >= FeatureLevel::ACCESS_BATCHES
-    }
-}
-
 impl Sessions {
     /// Records a read that the cache has answered. `false`: the minister must answer it, to set the access time.
     pub fn note_access(
@@ -35,10 +28,7 @@ impl Sessions {
         of: &Attributes,
         rule: AccessTimes,
     ) -> bool {
-        if rule != AccessTimes::Relative
-            || !session.batches_accesses()
-            || self.ministries.grant().read_only
-        {
+        if rule != AccessTimes::Relative || self.ministries.grant().read_only {
             return !access_is_due(of, rule, of.atime);
         }
         let noted = self.pending.accesses.note(session.ministry, of, self.leases.now());
@@ -80,7 +70,7 @@ impl Sessions {
     }
 
     async fn report_to(self: &Arc<Sessions>, ministry: MinistryId, mut rest: Vec<CachedAccess>) {
-        let Some(session) = self.get(ministry).await.filter(|of| of.batches_accesses()) else {
+        let Some(session) = self.get(ministry).await else {
             return;
         };
         loop {

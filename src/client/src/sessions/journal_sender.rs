@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ministry_transport::trace;
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::{FsError, InodeId};
 use ministry_wire::minister::{JournalRequest, RequestId};
@@ -85,7 +84,6 @@ impl JournalSender {
         // The session must be able to end during the request.
         drop(here);
         let (mut backoff, mut was_ordinary) = (Backoff::new(), false);
-        let has_preconditions = journal.allowed_level() >= FeatureLevel::OUTAGES;
         let reply = loop {
             let request = JournalRequest { ministry, id, steps: steps.clone(), level };
             let open = self.suspended().map(|(sessions, _)| {
@@ -94,13 +92,13 @@ impl JournalSender {
             });
             let is_late = open.is_some();
             was_ordinary |= !is_late;
-            let preconditions = (is_late && has_preconditions)
-                .then(|| journal.preconditions(announcements, steps.len() - announcements));
+            let late = open.map(|open| {
+                (open, journal.preconditions(announcements, steps.len() - announcements))
+            });
             let attempt = ministries.attempt(ministry, |client, context| async move {
-                match (open, preconditions) {
-                    (None, _) => client.journal(context, request).await,
-                    (Some(open), None) => client.late_journal(context, request, open).await,
-                    (Some(open), Some(preconditions)) => {
+                match late {
+                    None => client.journal(context, request).await,
+                    Some((open, preconditions)) => {
                         client.conditional_journal(context, request, open, preconditions).await
                     }
                 }
@@ -136,7 +134,7 @@ impl JournalSender {
         let (sessions, here) = (self.sessions.upgrade()?, self.session.upgrade()?);
         ministries.saw(ministry, reply.index);
         journal.sent((reply.done as usize).saturating_sub(announcements), reply.time, &here.cache);
-        if reply.error == Some(FsError::Stale) && was_ordinary && has_preconditions {
+        if reply.error == Some(FsError::Stale) && was_ordinary {
             // The minister has begun without this session. It has not looked for a conflict yet.
             journal.announce_again();
             sessions.lost(&here);

@@ -1,11 +1,9 @@
 //! The task that renews a session, and confirms which removed files are not open here.
 
 use std::collections::HashSet;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::{InodeId, MinistryId};
 use ministry_wire::minister::{KeepAliveReply, KeepAliveRequest, ReignId};
@@ -21,8 +19,8 @@ use crate::cluster::session_lease::SessionLeases;
 use crate::files::open_files::OpenTable;
 use crate::pending::write_behind::WriteBehind;
 
-/// An access time that is a day old is due. So the client asks for the time this often, or drops its cache if it cannot.
-const CACHED_FOR: Duration = Duration::from_secs(3600);
+/// An access time that is a day old is due. So the client asks for the time this often.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum number of confirmations in one keep-alive.
 const CONFIRMATIONS_PER_CALL_MAX: usize = 1024;
 
@@ -44,7 +42,7 @@ impl Keeper {
         let mut told = self.ministries.epoch(self.ministry);
         let mut reported = None;
         let mut orphans = OrphanCheck::default();
-        let mut cached_since = self.leases.now();
+        let mut clock_asked = self.leases.now();
         loop {
             let confirm = tokio::select! {
                 confirm = timeout_at(due, self.open_files.something_to_confirm()) => confirm.is_ok(),
@@ -71,17 +69,12 @@ impl Keeper {
                 return;
             }
             let now = self.leases.now();
-            if now.saturating_sub(cached_since) >= CACHED_FOR
-                && let Some(session) = self.session.upgrade()
+            if now.saturating_sub(clock_asked) >= CLOCK_INTERVAL
+                && let Some(sessions) = self.sessions.upgrade()
             {
-                match self.sessions.upgrade().filter(|_| session.batches_accesses()) {
-                    Some(sessions) => {
-                        sessions.pending.accesses.want_clock(self.ministry);
-                        sessions.report_accesses_soon();
-                    }
-                    None => session.drain_cache().await,
-                }
-                cached_since = now;
+                sessions.pending.accesses.want_clock(self.ministry);
+                sessions.report_accesses_soon();
+                clock_asked = now;
             }
             // The minister names a bounded number of removed files at a time.
             let more = orphans.take_urgency() || self.has_closed();
@@ -226,9 +219,6 @@ impl Keeper {
         }
         if let Some(sessions) = self.sessions.upgrade() {
             sessions.pending.unlogged.logged(self.ministry, reply.reign, reply.logged_until);
-            if reply.level.min(self.ministries.max_level()) >= FeatureLevel::OUTAGES {
-                sessions.outlasts_outages.store(true, Ordering::Relaxed);
-            }
             if self.notices.received(reply.migration) {
                 sessions.changed.notify_one();
             }

@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -71,7 +71,6 @@ pub(crate) struct Sessions {
     pub outdated_cluster: outdated_cluster::OutdatedCluster,
     predecessors: succession::Predecessors,
     caching: Caching,
-    outlasts_outages: AtomicBool,
     /// Receives the content of staged files.
     data: Arc<dyn FileData>,
     pub ministries: Arc<Ministries>,
@@ -96,7 +95,6 @@ impl Sessions {
             outdated_cluster: Default::default(),
             table: Mutex::default(),
             predecessors: Default::default(),
-            outlasts_outages: AtomicBool::new(false),
             leases,
             caching,
             data,
@@ -262,11 +260,6 @@ impl Sessions {
         }
     }
 
-    /// Returns whether a ministry was found to have the feature level at which calls can wait without limit.
-    pub fn outlasts_outages(&self) -> bool {
-        self.outlasts_outages.load(Ordering::Relaxed)
-    }
-
     /// Returns whether this client makes changes that it sends later.
     pub fn writes_behind(&self) -> bool {
         self.caching == Caching::Full
@@ -382,6 +375,7 @@ impl Sessions {
                         behind: Arc::clone(&self.pending.behind),
                         notices: Arc::clone(&session.notices),
                     };
+                    session.was_accepted.store(true, Ordering::SeqCst);
                     keeper.heard(&reply);
                     if !self.pending.unlogged.begin_session(ministry, id, reply.reign) {
                         // Writes of an ended session. The minister may not have received them, and

@@ -55,8 +55,8 @@ pub(crate) struct Session {
     /// The reign that counts this session as late, and so gives it nothing for itself.
     pub(super) late_in: Mutex<Option<ReignId>>,
     pub(super) notices: Arc<Notices>,
-    /// The cache is about to be dropped, so the outer one gets nothing new.
-    pub(super) is_draining: AtomicBool,
+    /// The minister has answered the request that opens it.
+    pub(super) was_accepted: AtomicBool,
     /// It has ended at the minister, and stays here only until its journal is sent.
     pub(super) is_suspended: AtomicBool,
     /// Steps until it counts as unused. Each call begins them anew.
@@ -86,7 +86,7 @@ impl Session {
             reclaiming: tokio::sync::Mutex::default(),
             late_in: Mutex::default(),
             notices: Arc::default(),
-            is_draining: AtomicBool::new(false),
+            was_accepted: AtomicBool::new(false),
             is_suspended: AtomicBool::new(false),
             steps_left: AtomicU32::new(0),
         }

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 
 use futures::future::BoxFuture;
 use ministry_types::MinistryId;
-use ministry_types::format::{FeatureLevel, WIRE_VERSION_OF_LEVEL_3};
 use ministry_types::limits::OPERATION_TIMEOUT;
 use ministry_types::operations::ChangeResult;
 use ministry_wire::minister::{InheritRequest, RequestId};
@@ -45,20 +44,21 @@ impl Session {
         self.opened.initialized()
     }
 
-    pub fn can_be_suspended(&self) -> bool {
-        self.journal.allowed_level() >= FeatureLevel::SUSPENSIONS
+    /// Returns whether the minister has accepted the session. Before that, it has nothing to keep for a successor.
+    pub fn was_accepted(&self) -> bool {
+        self.was_accepted.load(Ordering::SeqCst)
     }
 }
 
 impl Sessions {
     /// Handles a session that the minister no longer knows.
     pub fn lost(&self, session: &Arc<Session>) {
-        if session.can_be_suspended() && !session.is_suspended.swap(true, Ordering::SeqCst) {
+        if session.was_accepted() && !session.is_suspended.swap(true, Ordering::SeqCst) {
             self.end_locks(session);
             session.journal.doubt();
         }
         // Otherwise the task of the journal calls this again.
-        if !session.can_be_suspended() || !session.journal.is_sending() {
+        if !session.was_accepted() || !session.journal.is_sending() {
             self.give_up(session);
         }
     }
@@ -80,7 +80,7 @@ impl Sessions {
 
     /// Stops relying on the locks of a session.
     pub(super) fn end_locks(&self, session: &Session) {
-        if session.can_be_suspended() {
+        if session.was_accepted() {
             self.predecessors.0.lock().entry(session.ministry).or_insert(End::Other);
             self.files.locks.suspend(session.ministry, session.id);
         } else {
@@ -142,11 +142,9 @@ impl Sessions {
                 self.files.open.reported(|inode| map.ownership.owner(*inode) == Some(ministry));
             let request =
                 InheritRequest { ministry, session: session.id, locked, open, is_orderly };
-            let attempt = ministries.attempt_since(
-                WIRE_VERSION_OF_LEVEL_3,
-                ministry,
-                |client, context| async move { client.inherit(context, request).await },
-            );
+            let attempt = ministries.attempt(ministry, |client, context| async move {
+                client.inherit(context, request).await
+            });
             match attempt.await {
                 Attempt::Done(files) => break files,
                 Attempt::NotDone(Refused::Denied(_)) => break Vec::new(),
@@ -182,7 +180,7 @@ impl Sessions {
         let (ministry, ministries, mut backoff) =
             (session.ministry, &self.ministries, Backoff::new());
         Box::pin(async move {
-            while session.can_be_suspended() {
+            loop {
                 let attempt = ministries.attempt(ministry, |client, context| async move {
                     client.outcome(context, ministry, id).await
                 });

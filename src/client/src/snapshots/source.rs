@@ -5,7 +5,6 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use ministry_transport::data_stream::router::DataRouter;
 use ministry_types::FsError;
-use ministry_types::format::{WIRE_VERSION_OF_LEVEL_3, WIRE_VERSION_OF_LEVEL_4};
 use ministry_wire::snapshots::{SnapshotAnswer, SnapshotQuery};
 
 use crate::cluster::deadline::timed;
@@ -29,10 +28,6 @@ impl SnapshotSource {
     /// Retries until a minister answers. Cancel safe.
     pub fn ask(&self, query: SnapshotQuery) -> BoxFuture<'_, Result<SnapshotAnswer, FsError>> {
         let (ministries, inode) = (&self.ministries, query.routing_inode());
-        let since = match query {
-            SnapshotQuery::Hold { .. } => WIRE_VERSION_OF_LEVEL_4,
-            _ => WIRE_VERSION_OF_LEVEL_3,
-        };
         Box::pin(timed("snapshot", move |_| async move {
             let attempt = || async {
                 let (owner, query) = (ministries.owner(inode), query.clone());
@@ -43,7 +38,7 @@ impl SnapshotSource {
                     };
                 };
                 ministries
-                    .attempt_since(since, ministry, |client, context| async move {
+                    .attempt(ministry, |client, context| async move {
                         client.snapshot(context, ministry, query).await
                     })
                     .await

@@ -41,7 +41,7 @@ impl SnapshotView {
     }
 
     /// Keeps its schedule from deleting it for 50 to 60 minutes. Repeat the call to hold it longer. `holder` is a random
-    /// number that tells this reader from others. Below feature level 4, it fails with [`FsError::NotSupported`].
+    /// number that tells this reader from others.
     pub async fn hold(&self, holder: u64) -> Result<(), FsError> {
         self.set_hold(holder, true).await
     }
@@ -163,7 +163,7 @@ impl SnapshotView {
         inode: InodeId,
     ) -> Result<InodeFlags, FsError> {
         match self.getxattr(caller, inode, FLAGS_XATTR).await {
-            Err(FsError::NoAttribute | FsError::NotSupported) => Ok(InodeFlags::default()),
+            Err(FsError::NoAttribute) => Ok(InodeFlags::default()),
             letters => Ok(InodeFlags::from_letters(&letters?)),
         }
     }

@@ -9,12 +9,11 @@ use std::sync::Arc;
 pub use cursor::Cursor;
 pub use error::WatchError;
 use ministry_types::feed::{Reach, WatchEvent};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::volumes::VolumeId;
 use ministry_types::{Caller, FsError, InodeId, MinistryId};
 use ministry_wire::feed::{WatchEnd, WatchReply, WatchRequest};
 
-use crate::cluster::retry::{Attempt, Refused};
+use crate::cluster::retry::Attempt;
 use crate::cluster::routing::Ministries;
 
 /// Reads the feed for one watch.
@@ -116,17 +115,9 @@ impl FeedReader {
     }
 
     async fn poll(&self, request: WatchRequest) -> Attempt<WatchReply> {
-        let (ministries, root, copy) = (&self.ministries, MinistryId::ROOT, request.clone());
-        let attempt =
-            ministries.attempt_since(WIRE_VERSION_OF_LEVEL_3, root, |client, context| async move {
-                Ok(client.watch_authors(context, copy).await?.map(WatchReply::from))
-            });
-        match attempt.await {
-            Attempt::NotDone(Refused::Denied(FsError::NotSupported)) => {}
-            attempt => return attempt,
-        }
-        ministries
-            .attempt(root, |client, context| async move { client.watch(context, request).await })
-            .await
+        let attempt = self.ministries.attempt(MinistryId::ROOT, |client, context| async move {
+            Ok(client.watch_authors(context, request).await?.map(WatchReply::from))
+        });
+        attempt.await
     }
 }

@@ -25,7 +25,7 @@ fn describe(row: &Snapshot, volume: VolumeId) -> csi::Snapshot {
 /// Returns them in the order of their numbers, with those of deleted volumes.
 async fn all(cluster: &Cluster) -> Result<Vec<(VolumeId, Snapshot)>, Status> {
     let listed = cluster.order(async |options| {
-        let access = &mut snapshots::open(options).await?;
+        let access = &mut Access::open(options)?;
         let (snapshots, volumes) =
             (snapshots::table(access).await?, volumes::volumes(access).await?);
         let found = volumes::found_paths(access, &volumes).await;
@@ -60,7 +60,7 @@ pub async fn create(
             None => {
                 let (top, path) = (cluster.require(&volume).await?, cluster.root.path(&volume));
                 let taken = cluster.order(async move |options| {
-                    let access = &mut snapshots::open(options).await?;
+                    let access = &mut Access::open(options)?;
                     let top = target::directory(access, path.as_ref(), true).await?;
                     snapshots::create(access, &top, Some(name.as_str())).await
                 });

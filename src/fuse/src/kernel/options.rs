@@ -105,7 +105,7 @@ pub struct MountOptions {
     pub kernel_cache: KernelCache,
     /// Whether every request is logged with an id, also by the nodes that work on it.
     pub trace: bool,
-    /// Whether calls wait for the cluster without a time limit, from feature level 4 on.
+    /// Whether calls wait for the cluster without a time limit.
     pub hard: bool,
     /// Requests that take this long are logged.
     pub slow: Duration,

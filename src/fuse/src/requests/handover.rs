@@ -73,11 +73,7 @@ impl Drop for Parked {
 impl Parked {
     pub(crate) async fn begin(adapter: &Arc<Adapter>, gate: &Arc<Gate>) -> io::Result<Parked> {
         const UNSAVED: &str = "it has changes that it cannot save yet: see its log";
-        if !adapter.client.can_hand_over() {
-            return Err(io::Error::other(
-                "that needs feature level 3: see 'ministryctl upgrade status'",
-            ));
-        } else if adapter.client.has_unsaved_changes() {
+        if adapter.client.has_unsaved_changes() {
             return Err(io::Error::other(UNSAVED));
         } else if timeout(SYNC_TIMEOUT, adapter.sync_for_handover()).await != Ok(true) {
             return Err(io::Error::other("the cluster has not taken its changes in time"));

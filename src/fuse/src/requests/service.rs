@@ -360,11 +360,10 @@ impl MinistryFilesystem {
     }
 
     fn limits(&self, call: Call) -> Limits {
-        let is_unlimited = self.is_hard && self.adapter.client.outlasts_outages();
         Limits {
             call,
             request: self.gate.interrupts.register(call.request),
-            time: (!is_unlimited).then(|| timeout_of(call.operation)),
+            time: (!self.is_hard).then(|| timeout_of(call.operation)),
             has_given_up: self.abandoned.has_thread(call.thread),
         }
     }

@@ -31,9 +31,9 @@ pub struct MigrationFlags {
     /// Count what would move, and change nothing.
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
-    /// Below feature level 3: also move directories of more than 100,000 entries, with a long pause. They always move from then on.
-    #[arg(long)]
-    pub large_directories: bool,
+    /// Accepted, and ignored: directories of any size move.
+    #[arg(long = "large-directories", hide = true)]
+    _large_directories: bool,
     /// Inodes that pause and move together, at most 4096.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=BATCH_INODES_MAX as i64))]
     pub batch_inodes: Option<u32>,

@@ -60,7 +60,7 @@ pub struct MountArgs {
     #[arg(short = 'o', long = "options", value_name = "OPTIONS")]
     pub options: Vec<String>,
     /// Folder with the credentials from `ministryctl client join` [default: selected by SOURCE].
-    #[arg(long, alias = "config", value_name = "DIR", env = "MINISTRY_IDENTITY")]
+    #[arg(long, value_name = "DIR", env = "MINISTRY_IDENTITY")]
     pub identity: Option<PathBuf>,
     /// Stay in the foreground and log to standard error.
     #[arg(long)]

@@ -12,7 +12,7 @@ pub fn preview(out: &PreviewOut) -> String {
         Some(target) => format!("ministry {target}"),
         None => format!("a new ministry on {}", shorts(&out.members)),
     };
-    let mut page = wrapped(&format!(
+    wrapped(&format!(
         "a {} of {} would move {}{} in {} from ministry {} to {target}",
         out.kind,
         out.path,
@@ -20,16 +20,7 @@ pub fn preview(out: &PreviewOut) -> String {
         counted(out.inodes, "inode", "inodes"),
         counted(out.intervals, "interval", "intervals"),
         out.source,
-    ));
-    if out.large_directories > 0 {
-        page +=
-            &format!("{} would stay without --large-directories\n", large(out.large_directories));
-    }
-    page
-}
-
-fn large(count: u64) -> String {
-    counted(count, "large directory", "large directories")
+    ))
 }
 
 /// What has become of a migration, and what the operator can do about the rest.
@@ -58,7 +49,10 @@ fn rest(out: &MigrationOut, stayed: &StayedOut) -> String {
     let MigrationOut { source, target, .. } = out;
     let causes = [
         (stayed.in_use > 0, counted(stayed.in_use, "inode in use", "inodes in use")),
-        (stayed.large_directories > 0, large(stayed.large_directories)),
+        (
+            stayed.large_directories > 0,
+            counted(stayed.large_directories, "large directory", "large directories"),
+        ),
         (stayed.map_full, "what the ownership map has no room for".to_owned()),
     ];
     let causes = Vec::from_iter(causes.into_iter().filter(|it| it.0).map(|(_, text)| text));
@@ -73,8 +67,7 @@ fn rest(out: &MigrationOut, stayed: &StayedOut) -> String {
         "split" if out.moved_inodes == 0 => format!("split --fs-path {path}"),
         _ => format!("move --fs-path {path} --from {source} --to {target}"),
     };
-    let flag = if stayed.large_directories > 0 { " --large-directories" } else { "" };
-    page + &format!("to move the rest later: ministryctl ministry {command}{flag}\n")
+    page + &format!("to move the rest later: ministryctl ministry {command}\n")
 }
 
 #[cfg(test)]
@@ -99,9 +92,6 @@ mod tests {
         };
         let page = outcome(&migrations::ended(&ended, vec!["/a\n\u{1b}[2J".into()]));
         assert!(page.contains("1 inode in use, 2 large directories\n  /a\\n\\x1b[2J\n"), "{page}");
-        assert!(
-            page.contains(r"move --fs-path '/it'\''s $(x)' --from 1 --to 2 --large-directories"),
-            "{page}"
-        );
+        assert!(page.contains(r"move --fs-path '/it'\''s $(x)' --from 1 --to 2"), "{page}");
     }
 }

@@ -47,7 +47,6 @@ type Outgoing = (DataRequest, Bytes);
 
 pub(super) struct Connection {
     generation: u64,
-    wire_version: u32,
     queue: mpsc::Sender<Outgoing>,
     waiting: Arc<Waiting>,
     tasks: [JoinHandle<()>; 2],
@@ -72,7 +71,7 @@ impl Connection {
     pub(super) fn new(
         node: NodeId,
         generation: u64,
-        (stream, wire_version): (BoxedStream, u32),
+        stream: BoxedStream,
         flow: &Arc<Flow>,
         padding: Padding,
     ) -> Connection {
@@ -88,15 +87,11 @@ impl Connection {
             tokio::spawn(run(Arc::clone(&waiting), write_all(writer, outgoing, padding))),
             tokio::spawn(run(Arc::clone(&waiting), replies)),
         ];
-        Connection { generation, wire_version, queue, waiting, tasks }
+        Connection { generation, queue, waiting, tasks }
     }
 
     pub(super) fn generation(&self) -> u64 {
         self.generation
-    }
-
-    pub(super) fn wire_version(&self) -> u32 {
-        self.wire_version
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -499,9 +499,6 @@ impl DataRouter {
             Err(error @ DataStreamError::TimedOut { .. }) if left == patience => {
                 Ok(Err(DataFailure::TimedOut(error.to_string())))
             }
-            Err(error @ DataStreamError::Unsendable(_)) => {
-                Ok(Err(DataFailure::Invalid(error.to_string())))
-            }
             Err(error) => {
                 self.suspects.add(master);
                 Err(TransientError::with_map(error))

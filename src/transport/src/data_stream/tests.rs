@@ -22,11 +22,7 @@ struct InMemory {
 }
 
 impl DataConnector for InMemory {
-    fn connect(
-        &self,
-        _: NodeId,
-        _: SocketAddr,
-    ) -> BoxFuture<'_, Result<(BoxedStream, u32), String>> {
+    fn connect(&self, _: NodeId, _: SocketAddr) -> BoxFuture<'_, Result<BoxedStream, String>> {
         self.connects.fetch_add(1, Ordering::Relaxed);
         let refused = self
             .refusals
@@ -37,7 +33,7 @@ impl DataConnector for InMemory {
                 return Err("refused by the test".to_owned());
             }
             self.opened.send(Box::new(far)).map_err(|error| error.to_string())?;
-            Ok((Box::new(near) as BoxedStream, ministry_types::format::WIRE_VERSION_MIN))
+            Ok(Box::new(near) as BoxedStream)
         }
         .boxed()
     }

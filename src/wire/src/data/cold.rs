@@ -1,4 +1,4 @@
-//! The data requests for cold segments. Only nodes send them, since wire version 33.
+//! The data requests for cold segments. Only nodes send them.
 
 use std::ops::Range;
 

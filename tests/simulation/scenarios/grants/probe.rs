@@ -234,7 +234,9 @@ impl Probe {
             | "KeepAlive" | "RenewReadLease" | "Outcome" => return None,
             // It drops what the grant does not cover, instead of refusing.
             "Inherit" => return None,
-            "LateJournal" | "ConditionalJournal" => {
+            // These are superseded, and refused for every client.
+            "LateJournal" | "Quota" | "Watch" => return None,
+            "ConditionalJournal" => {
                 // It ends its session.
                 let other = Probe::open(self.peers.clone(), Arc::clone(&self.routing), directory)
                     .await
@@ -242,14 +244,8 @@ impl Probe {
                 let (request, open) =
                     (other.journal_request(self.steps(&[operation("Put", at, at)])), Vec::new());
                 let none = vec![Vec::new(); request.steps.len()];
-                let verdict = match kind {
-                    "LateJournal" => {
-                        self.ask(call!(late_journal(request, open), only_denial)).await
-                    }
-                    _ => {
-                        self.ask(call!(conditional_journal(request, open, none), only_denial)).await
-                    }
-                };
+                let verdict =
+                    self.ask(call!(conditional_journal(request, open, none), only_denial)).await;
                 let _it_may_have_ended = other.close().await;
                 verdict
             }
@@ -332,11 +328,6 @@ impl Probe {
                     .map_err(Refusal::Denied)))
                     .await
             }
-            "Quota" => {
-                let request =
-                    QuotaRequest { ministry, session, volume, version: 0, is_exact: false };
-                self.ask(call!(quota(request))).await
-            }
             "Room" => {
                 let request =
                     QuotaRequest { ministry, session, volume, version: 0, is_exact: false };
@@ -352,7 +343,7 @@ impl Probe {
                 self.ask(call!(totals(request))).await
             }
             "BeginWatch" => self.ask(call!(begin_watch(ministry, directory))).await,
-            "Watch" | "WatchAuthors" => {
+            "WatchAuthors" => {
                 let request = WatchRequest {
                     caller: self.caller.clone(),
                     directory,
@@ -362,10 +353,7 @@ impl Probe {
                     waits: false,
                 };
                 let root = self.minister(MinistryId::ROOT);
-                match kind {
-                    "Watch" => self.ask_at(root, call!(watch(request))).await,
-                    _ => self.ask_at(root, call!(watch_authors(request))).await,
-                }
+                self.ask_at(root, call!(watch_authors(request))).await
             }
             _ => panic!("the call {kind} is not tested against grants"),
         })

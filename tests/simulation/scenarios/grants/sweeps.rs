@@ -21,7 +21,7 @@ const DENIED: Verdict = Err(FsError::PermissionDenied);
 const ATTEMPTS: usize = 500;
 /// The operations and calls that a read-only client may send.
 const READING: &str = "SharedLock Unlock CancelLock InsistLock ReturnLocks Settle \
-    EndTurn Recalls Leases AwaitLock Capability Quota Room Totals BeginWatch Watch WatchAuthors Snapshot TrashBound";
+    EndTurn Recalls Leases AwaitLock Capability Room Totals BeginWatch WatchAuthors Snapshot TrashBound";
 /// Those that rely on an earlier `open`.
 const OF_OPEN_FILES: &str = "SetAttributes Lock SharedLock LeaseLocks WriteInline MoveOut ReportWrite Extend \
     SpaceInline RenewMark AnnounceMove AnnounceStaged WriteStaged WriteStored Read AppendTurn Capability";
@@ -101,7 +101,6 @@ impl Sweeper {
         let root = self.probe(at.directory).await?;
         expect("root", root.change(operation("Put", at, at)).await, DENIED);
         expect("root", root.journal(&[operation("Put", at, at)]).await, DENIED);
-        expect("root", root.call("Watch", at).await, Some(DENIED));
         expect("root", root.call("WatchAuthors", at).await, Some(DENIED));
         ask(&root, query("Lookup", at), DENIED).await;
         // Only root may read the file, so no prefetch brings its content.

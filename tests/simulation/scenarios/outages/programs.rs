@@ -75,7 +75,6 @@ impl Victim {
         tokio::spawn(client.clone().save_unsent(InodeId::ROOT, no_groups));
         let build = mkdir(&client, top, "build").await?;
         let copies = mkdir(&client, top, "copies").await?;
-        assert!(client.outlasts_outages());
         let program = &Program { client: &client, top, ledger: &ledger, who: Who::Victim };
         let (has_ended, rng) = (&has_ended, |number| SmallRng::seed_from_u64(seed ^ number));
         let all = async {

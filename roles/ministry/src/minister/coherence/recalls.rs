@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use ministry_namespace::{Affected, Command, CommandReply, RevivalStep};
 use ministry_transport::trace::{self, Stage};
-use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::operations::Operation;
@@ -186,7 +185,6 @@ impl Recalls {
     pub async fn renew_marks(&self, inode: InodeId) -> Result<(), Refusal> {
         let (context, mut step) = (&self.member.context, RevivalStep::Fence as fn(_, _) -> _);
         if context.map.borrow().tiers.were_used() {
-            self.reign.reach_level(FeatureLevel::TIERS).await?;
             step = RevivalStep::FenceMarked;
         }
         let step = step(inode, context.clock.now());

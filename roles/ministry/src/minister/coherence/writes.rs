@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_namespace::{Claim, Command, CommandReply, Unlogged};
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::operations::{Operation, Outcome, WriteAt};
 use ministry_types::{Attributes, Epoch, InodeId, LogIndex};
@@ -227,7 +226,7 @@ impl Writes {
             }
             // If there are none, everything is logged already.
             if !unlogged.is_empty() {
-                self.member.command(&self.settling(epoch, unlogged, None)?).await?;
+                self.member.command(&self.settling(epoch, unlogged, None)).await?;
             }
             begun.into_iter().for_each(Begun::logged);
         }
@@ -240,13 +239,13 @@ impl Writes {
         epoch: Epoch,
         unlogged: Vec<Unlogged>,
         then: Option<Box<Command>>,
-    ) -> Result<Command, Refusal> {
+    ) -> Command {
         let has_feed = self.member.machine.volumes.borrow().iter().any(|of| of.settings.has_feed());
-        if !has_feed || self.reign.level()? < FeatureLevel::AUTHORS {
-            return Ok(Command::Settle { epoch, unlogged, then });
+        if !has_feed {
+            return Command::Settle { epoch, unlogged, then };
         }
         let users = unlogged.iter().map(|of| of.users.keys().copied().collect()).collect();
-        Ok(Command::SettleBy { epoch, unlogged, users, then })
+        Command::SettleBy { epoch, unlogged, users, then }
     }
 
     /// Logs a command for a file, after the file's unlogged changes.
@@ -259,7 +258,7 @@ impl Writes {
         let unlogged = begun.unlogged.iter().map(|unlogged| (**unlogged).clone()).collect();
         let then = Some(Box::new(then));
         let (_, reply) =
-            self.member.command(&self.settling(self.reign.epoch, unlogged, then)?).await?;
+            self.member.command(&self.settling(self.reign.epoch, unlogged, then)).await?;
         begun.logged();
         Ok(reply)
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use ministry_namespace::{Namespace, SelectionLimits};
 use ministry_types::balance::Chore;
-use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::migration::ROOTS_MAX;
@@ -47,9 +46,6 @@ impl Job for Follower<'_> {
         let locked = renamed.extract_if(.., |inode| self.minister.reign.is_locked(*inode));
         locked.for_each(|inode| self.minister.transactions.renamed.note(inode));
         let (me, map) = (member.ministry, Arc::clone(&member.context.map.borrow()));
-        if map.level < FeatureLevel::ADAPTIVE_BALANCING {
-            return Ok(Step::Done);
-        }
         let sorted = self.minister.reign.scan(move |namespace, state| {
             let mut piles = by_owner_of_name(namespace, state, &map, &renamed)?;
             // Every path needs the first ministry, so it should stay small.

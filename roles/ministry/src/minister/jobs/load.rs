@@ -88,11 +88,7 @@ impl<'a> LoadTracker<'a> {
     }
 
     fn offer(&self, candidates: Vec<Candidate>) {
-        let meter = self.minister.meter();
-        // A president of the last release reads only this one.
-        let plain = candidates.first().filter(|it| it.buckets.is_none() && it.divides());
-        meter.as_minister.lock().candidate = plain.map(|it| it.subtrees.clone());
-        meter.details.lock().minister.by_load = candidates;
+        self.minister.meter().details.lock().minister.by_load = candidates;
     }
 }
 
@@ -155,6 +151,6 @@ impl Observed {
 
 fn parent_ministry(locator @ Locator { map, minister, .. }: &Locator) -> Option<MinistryId> {
     let me = minister.member.ministry;
-    let (path, _) = locator.directories_of(map.ministries.get(&me)?.root)?;
+    let path = locator.path(map.ministries.get(&me)?.root)?;
     map.ownership.owner(*path.first()?).filter(|owner| *owner != me)
 }

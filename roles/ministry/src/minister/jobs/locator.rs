@@ -7,9 +7,7 @@ use ministry_balance::popularity::Tree;
 use ministry_transport::{Service, Target};
 use ministry_types::InodeId;
 use ministry_types::balance::Candidate;
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::migration::MigrationOptions;
 use ministry_types::paths::{PathCursor, PathSuffix};
 use ministry_types::routing::Routing;
 use ministry_wire::node::NodeClient;
@@ -29,7 +27,6 @@ const SCATTERED_FROM: u64 = 1024;
 pub(super) struct Locator {
     pub minister: Arc<Minister>,
     pub map: Arc<Routing>,
-    entries_max: u64,
 }
 
 impl Locator {
@@ -37,7 +34,6 @@ impl Locator {
         Locator {
             map: Arc::clone(&minister.member.context.map.borrow()),
             minister: Arc::clone(minister),
-            entries_max: minister.migrations.entries_max(MigrationOptions::default()),
         }
     }
 
@@ -50,19 +46,17 @@ impl Locator {
         machine.namespace().locate(machine.reader(), inode).ok()?
     }
 
-    /// Returns the path of an inode as `Popularity` takes it, and whether its directory is too large to migrate.
-    /// `None`: it is gone.
-    pub fn directories_of(&self, inode: InodeId) -> Option<(Vec<InodeId>, bool)> {
-        let (mut path, mut at, mut is_large) = (Vec::new(), inode, false);
+    /// Returns the path of an inode as `Popularity` takes it. `None`: it is gone.
+    pub fn path(&self, inode: InodeId) -> Option<Vec<InodeId>> {
+        let (mut path, mut at) = (Vec::new(), inode);
         for _ in 0..DEPTH_MAX {
             let found = if at == InodeId::ROOT { None } else { self.locate(at) };
             let Some((parent, entries)) = found else {
                 path.push(at);
                 path.reverse();
-                return (at != inode || at == InodeId::ROOT).then_some((path, is_large));
+                return (at != inode || at == InodeId::ROOT).then_some(path);
             };
-            if let Some(entries) = entries {
-                is_large |= path.is_empty() && entries > self.entries_max;
+            if entries.is_some() {
                 path.push(at);
             }
             // The tree is detached, or renames have overtaken the walk.
@@ -72,11 +66,6 @@ impl Locator {
             at = parent;
         }
         None
-    }
-
-    /// Returns that path, or an empty one if the inode would stay in a migration.
-    pub fn path(&self, inode: InodeId) -> Option<Vec<InodeId>> {
-        self.directories_of(inode).map(|(path, is_large)| if is_large { Vec::new() } else { path })
     }
 
     /// Adds their paths to candidates. A beginning that cannot be found is shown as dots.
@@ -119,12 +108,7 @@ impl Tree for Locator {
     }
 
     fn buckets(&self, directory: InodeId) -> Vec<usize> {
-        let owner = self
-            .map
-            .ownership
-            .owner(directory)
-            .filter(|_| self.map.level >= FeatureLevel::ADAPTIVE_BALANCING);
-        owner.map_or(Vec::new(), |owner| {
+        self.map.ownership.owner(directory).map_or(Vec::new(), |owner| {
             self.map.spreads.held(directory, owner, self.minister.member.ministry)
         })
     }

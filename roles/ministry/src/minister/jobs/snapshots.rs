@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use ministry_namespace::{PendingTruncate, Pruning, SnapshotStep};
-use ministry_types::format::FeatureLevel;
 use ministry_types::routing::Routing;
 use ministry_types::shadows::Shadow;
 use ministry_types::{InodeId, MapVersion};
@@ -43,7 +42,6 @@ impl Job for SnapshotTables<'_> {
         let map = Arc::clone(&self.minister.member.context.map.borrow());
         if self.is_due(&map) {
             let table = &map.snapshots;
-            self.minister.reign.reach_level(FeatureLevel::SNAPSHOTS).await?;
             // The rows of the volumes tell which inodes a snapshot covers.
             self.minister.reign.await_volumes(map.volumes.version).await?;
             let complete = table.rows.values().map(|row| (row.id, row.volume)).collect();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_types::balance::Chore;
-use ministry_types::format::FeatureLevel;
 use ministry_types::{InodeId, LogIndex, MinistryId};
 use tokio::time::{Instant, sleep};
 
@@ -58,11 +57,7 @@ impl Job for Tidier<'_> {
         if maps.borrow().ownership.intervals().len() <= VACANT_MIN {
             self.ask_for([]);
         }
-        until(maps, |map| {
-            map.level >= FeatureLevel::ADAPTIVE_BALANCING
-                && map.ownership.intervals().len() > VACANT_MIN
-        })
-        .await;
+        until(maps, |map| map.ownership.intervals().len() > VACANT_MIN).await;
     }
 }
 

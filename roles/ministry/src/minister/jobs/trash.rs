@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use ministry_namespace::{Command, TrashScan};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::{Epoch, InodeId, MinistryId, Timestamp};
 use ministry_wire::minister::Refusal;
 use tokio::sync::watch;
@@ -136,12 +135,12 @@ impl<'a> TrashExpiry<'a> {
             let holders = if owner == self.minister.member.ministry {
                 self.minister.trash.trash_holders(asked).await
             } else {
-                self.minister.reign.call_minister_since(
-                    WIRE_VERSION_OF_LEVEL_3,
-                    owner,
-                    |node, context| async move { node.trash_holders(context, owner, asked).await },
-                )
-                .await
+                self.minister
+                    .reign
+                    .call_minister(owner, |node, context| async move {
+                        node.trash_holders(context, owner, asked).await
+                    })
+                    .await
             };
             needed.extend(holders.unwrap_or(directories));
         }

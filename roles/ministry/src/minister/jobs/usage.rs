@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use metrics::Gauge;
 use ministry_namespace::Command;
-use ministry_types::format::FeatureLevel;
 use ministry_types::routing::Routing;
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_wire::minister::Refusal;
@@ -90,8 +89,7 @@ impl Job for QuotaWatch<'_> {
         (self.volumes, self.pause) = (Arc::clone(&map.volumes), MEASURE_INTERVAL);
         let root_quota = map.volumes.get(VolumeId::ROOT).and_then(|of| of.settings.quota());
         // For `status`. Each command then pays for the counting, so a cluster without volumes does not count.
-        let is_shown =
-            !map.volumes.is_unused() && self.minister.reign.level()? >= FeatureLevel::REGISTER;
+        let is_shown = !map.volumes.is_unused();
         let started = Instant::now();
         let counted = if root_quota.is_some() || is_shown {
             self.count_root_volume().await

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ministry_roles_common::disconnect;
 use ministry_transport::{Service, Target};
-use ministry_types::format::WIRE_VERSION_MIN;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::{ClientId, MinistryId};
 use ministry_wire::admin::{AdminClient, AdminError};
@@ -34,21 +33,8 @@ impl Reign {
     }
 
     /// Any failure is [`Refusal::Busy`]: the refusal of another ministry would mislead a client of this one.
-    pub(crate) fn call_minister<T, F>(
+    pub(crate) async fn call_minister<T, F>(
         &self,
-        ministry: MinistryId,
-        send: impl FnOnce(NodeClient, Context) -> F,
-    ) -> impl Future<Output = Result<T, Refusal>>
-    where
-        F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
-    {
-        self.call_minister_since(WIRE_VERSION_MIN, ministry, send)
-    }
-
-    /// As [`Reign::call_minister`], for a call that a minister with a lower wire version lacks.
-    pub(crate) async fn call_minister_since<T, F>(
-        &self,
-        wire_version: u32,
         ministry: MinistryId,
         send: impl FnOnce(NodeClient, Context) -> F,
     ) -> Result<T, Refusal>
@@ -69,7 +55,7 @@ impl Reign {
         };
         let reply = tokio::select! {
             biased;
-            reply = context.peers.call_since(wire_version, target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
+            reply = context.peers.call(target, Service::Node, ATTEMPT_TIMEOUT, send) => reply,
             () = replaced => return Err(busy()),
         };
         match reply {

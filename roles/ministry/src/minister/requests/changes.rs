@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Claim, Command, CommandReply};
-use ministry_types::format::FeatureLevel;
 use ministry_types::operations::{JournalStep, Operation, Outcome};
 use ministry_types::{ClientId, FileKind, FsError, SessionId, Timestamp, mutant};
 use ministry_wire::minister::{
@@ -195,7 +194,7 @@ impl Minister {
                 self.reign.epoch,
                 vec![(**unlogged).clone()],
                 Some(Box::new(change)),
-            )?,
+            ),
         };
         let (index, reply) = self.member.command(&command).await?;
         begun.logged();
@@ -282,16 +281,12 @@ impl Minister {
             created.push(number.filter(|_| kind == Some(FileKind::Directory)));
         }
         inodes.extend(names.iter().map(|(directory, _)| *directory));
-        let own_level = self.reign.level()?;
-        let (epoch, level) = (self.reign.epoch, level.min(own_level));
+        let (epoch, level) = (self.reign.epoch, level.min(self.reign.level()?));
         self.claims.table.touch(session, inodes.iter().copied());
         let mut change = self.recalls.begin_journal(session, inodes).await?;
         self.reign.leases.note_names(&names);
         let request = (session, slot, sequence);
-        let journal = match own_level >= FeatureLevel::TRASH_PATHS {
-            true => Command::JournalReceived { epoch, level, request, steps, time: now },
-            false => Command::Journal { epoch, session, slot, sequence, steps },
-        };
+        let journal = Command::JournalReceived { epoch, level, request, steps, time: now };
         let reply = self.member.command(&journal).await;
         self.orphans.checks.note_change(session);
         change.end_logging(&reply);

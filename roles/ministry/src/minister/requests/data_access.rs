@@ -16,21 +16,13 @@ impl Minister {
         caller: (ClientId, Option<SessionId>),
         grant: &Grant,
         inode: InodeId,
-        knows_snapshots: bool,
     ) -> Result<Result<DataAccess, FsError>, Refusal> {
         let namespace = self.member.machine.namespace();
         let map = self.reign.map_with_snapshots()?;
         let has_snapshots = map.snapshots.overlapping(&map.volumes, grant.volume).next().is_some();
         let decide = |state: &dyn KvRead| {
             let after = has_snapshots.then_some(namespace.snapshot_header(state)?.settled());
-            Ok(match namespace.data_access(state, caller, grant, inode, after)? {
-                Ok(DataAccess::WriteAfter { .. }) if !knows_snapshots => {
-                    let found =
-                        namespace.attributes(state, inode)?.ok_or(FsError::PermissionDenied);
-                    found.map(|of| DataAccess::Read { truncates: of.layout.marks().to_vec() })
-                }
-                access => access,
-            })
+            namespace.data_access(state, caller, grant, inode, after)
         };
         loop {
             self.reign.linearize().await?;

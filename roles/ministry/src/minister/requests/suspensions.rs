@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use ministry_namespace::{
     Affected, Command, CommandReply, Namespace, Replay, Suspension, SuspensionStep,
 };
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, LOCKS_PER_SESSION_MAX, REPORTED_OPEN_FILES_MAX};
 use ministry_types::operations::{ChangeResult, JournalStep, Outcome, Preconditions};
 use ministry_types::{ClientId, FsError, InodeId, SessionId, mutant};
@@ -66,9 +65,6 @@ impl Minister {
     ) -> Result<Vec<InodeId>, Refusal> {
         let InheritRequest { session, locked, mut open, is_orderly, .. } = request;
         self.reign.serving_for(session, client)?;
-        if self.reign.level()? < FeatureLevel::SUSPENSIONS {
-            return Ok(Vec::new());
-        }
         open.truncate(REPORTED_OPEN_FILES_MAX);
         for earlier in self.reign.sessions.within(Namespace::predecessors(session)) {
             self.give_up((earlier, client), &open, is_orderly.then_some(session)).await?;
@@ -106,20 +102,15 @@ impl Minister {
         &self,
         request: JournalRequest,
         mut open: Vec<InodeId>,
-        preconditions: Option<Vec<Preconditions>>,
+        preconditions: Vec<Preconditions>,
         client: ClientId,
     ) -> Result<JournalReply, Refusal> {
         let JournalRequest { id: RequestId { session, slot, sequence }, mut steps, level, .. } =
             request;
         self.suspension(session, client).await?;
-        let own_level = self.reign.level()?;
+        let level = level.min(self.reign.level()?);
         // An operation affects at most two directories and two objects.
-        let is_valid = |all: &Vec<Preconditions>| {
-            all.len() == steps.len()
-                && all.iter().all(|of| of.len() <= 4)
-                && own_level >= FeatureLevel::OUTAGES
-        };
-        if !preconditions.as_ref().is_none_or(is_valid) {
+        if preconditions.len() != steps.len() || preconditions.iter().any(|step| step.len() > 4) {
             return Err(Refusal::Denied(FsError::Invalid));
         }
         let (epoch, time, count) = (self.reign.epoch, self.member.context.clock.now(), steps.len());
@@ -131,27 +122,22 @@ impl Minister {
         let (mut change, objects) = self.begin_steps(&steps).await?;
         // Data at storage may be newer than the times show. The slot still has the reply to an earlier attempt.
         let is_written = |inode: &InodeId| self.reign.writers.has(*inode);
-        let first_written = preconditions.as_ref().and_then(|all| {
-            all.iter().position(|of| of.iter().any(|(inode, _)| is_written(inode)))
-        });
+        let first_written =
+            preconditions.iter().position(|step| step.iter().any(|(inode, _)| is_written(inode)));
         if is_ahead(&steps, time) {
             steps.clear();
         } else if objects.iter().any(is_written) {
             steps.truncate(first_written.unwrap_or(0));
         }
         open.truncate(REPORTED_OPEN_FILES_MAX);
-        let (level, slot) = (level.min(own_level), (slot, sequence));
-        let step = match preconditions {
-            Some(preconditions) => {
-                SuspensionStep::ConditionalJournal { level, slot, steps, preconditions, open, time }
-            }
-            None => SuspensionStep::Journal { level, slot, steps, open, time },
-        };
+        let slot = (slot, sequence);
+        let step =
+            SuspensionStep::ConditionalJournal { level, slot, steps, preconditions, open, time };
         let begun =
             Vec::from_iter(objects.into_iter().map(|inode| self.reign.unlogged.begin(Some(inode))));
         let unlogged = begun.iter().filter_map(|of| of.unlogged.as_deref().cloned()).collect();
         let then = Some(Box::new(Command::Suspension { epoch, session, step }));
-        let command = self.writes.settling(epoch, unlogged, then)?;
+        let command = self.writes.settling(epoch, unlogged, then);
         change.begin_logging();
         let reply = self.member.command(&command).await;
         change.end_logging(&reply);

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use ministry_namespace::{ColdStep, Command, CommandReply, Moment};
 use ministry_types::cold::{LedgerReply, LedgerRequest, SegmentChange, SegmentId, SegmentStep};
-use ministry_types::format::FeatureLevel;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::mutant;
@@ -126,7 +125,6 @@ impl ColdData {
 
     /// Marks a file. Unlike other fences it waits for all recalls, because the digests of a journal have the newest mark.
     pub(crate) async fn mark(&self, inode: InodeId) -> Result<(), Refusal> {
-        self.reign.reach_level(FeatureLevel::TIERS).await?;
         self.recall_parents(inode).await?;
         let command = Command::Cold { epoch: self.reign.epoch, inode, step: ColdStep::Mark };
         self.shadows.log_layouts(&[inode], command).await

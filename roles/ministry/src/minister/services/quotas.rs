@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::quota::{QuotaStatus, Usage, VolumeUsage};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{ClientId, InodeId, MinistryId};
@@ -84,7 +83,7 @@ impl Quotas {
         }))
     }
 
-    /// Asks the ministries that have inodes of a volume. Leaves out those that are silent, or of an older release.
+    /// Asks the ministries that have inodes of a volume. Leaves out those that are silent.
     async fn all_shrinking_volumes(&self, volume: VolumeId) -> BTreeSet<VolumeId> {
         let map = Arc::clone(&self.member.context.map.borrow());
         let mut holders = self.usage.lock().await.answering(&map, volume);
@@ -96,11 +95,9 @@ impl Quotas {
     }
 
     async fn shrinking_volumes_of(&self, ministry: MinistryId) -> Option<BTreeSet<VolumeId>> {
-        let call = self.reign.call_minister_since(
-            WIRE_VERSION_OF_LEVEL_3,
-            ministry,
-            |client, context| async move { client.shrinking_volumes(context, ministry).await },
-        );
+        let call = self.reign.call_minister(ministry, |client, context| async move {
+            client.shrinking_volumes(context, ministry).await
+        });
         timeout(REPORT_TIMEOUT, call).await.ok()?.ok()
     }
 

@@ -47,7 +47,7 @@ impl AdminService {
         let minister = government.ministry(source).map_err(refused)?.minister;
         let minister =
             minister.ok_or_else(|| refused(format!("ministry {source} has no minister yet")))?;
-        let request = SurveyRequest { source, target: existing.map(|_| target), roots, options };
+        let request = SurveyRequest { source, target: None, roots, options };
         let survey = self.calls.survey(minister, request).await.map_err(|error| {
             refused(format!("ministry {source} cannot count the inodes now: {error}"))
         })?;

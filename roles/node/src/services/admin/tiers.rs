@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use ministry_types::NodeId;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_4;
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_types::tiers::{BeatStep, Place, Tier, TierChange, TierId, TierUsage, Tiers};
@@ -100,7 +99,7 @@ impl AdminService {
         let request =
             |client: NodeClient, context| async move { client.test_bucket(context, tier).await };
         let limit = BUCKET_TEST_TIME_MAX + ATTEMPT_TIMEOUT;
-        let asked = self.calls.call_since(WIRE_VERSION_OF_LEVEL_4, node, limit, request).await;
+        let asked = self.calls.call(node, limit, request).await;
         (node, asked.unwrap_or_else(|_| Err("the node does not answer".to_owned())))
     }
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use ministry_roles_common::clock::Clock;
 use ministry_roles_government::{Order, OrderReply};
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, SUSPECT_AFTER};
 use ministry_types::retention::{Retention, RetentionChange, TrashBound};
 use ministry_types::trash::{Evictable, TrashShare};
@@ -62,9 +61,6 @@ impl VolumeManager {
     /// Returns the bytes in each trash. Cancel safe.
     pub async fn trash_sizes(&self) -> BTreeMap<VolumeId, u64> {
         let government = self.log.government();
-        if government.level() < FeatureLevel::RETENTION {
-            return BTreeMap::new();
-        }
         let all = self.measure(government.volumes(), &BTreeSet::new()).await;
         all.iter().map(|(trash, shares)| (*trash, size(shares))).collect()
     }

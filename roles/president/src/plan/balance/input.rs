@@ -6,7 +6,7 @@ use std::time::Duration;
 use ministry_balance::input::{self, Disk, Input, Member, Node, Obstacle, Unfit, Usage};
 use ministry_roles_common::disk_room;
 use ministry_roles_government::{Government, Ministry};
-use ministry_types::balance::{LoadDetails, MinisterDetails};
+use ministry_types::balance::LoadDetails;
 use ministry_types::load::{MinistryLoad, Permille};
 use ministry_types::migration::{Migration, ROOTS_MAX};
 use ministry_types::{Epoch, MapVersion, MinistryId, NodeId};
@@ -229,10 +229,7 @@ fn describe(
     let minister = ministry.minister.or(ministry.members.first().copied())?;
     let clerks = ministry.members.iter().chain(learners).copied().filter(|node| *node != minister);
     let is_complete = clerks.clone().all(|node| load(node).is_some());
-    let mut report = load(minister).filter(|_| is_complete).and_then(|load| load.minister.clone());
-    // A minister of the last release offers only this one.
-    let by_load =
-        Vec::from_iter(report.as_mut().and_then(|it| it.candidate.take()).map(Into::into));
+    let report = load(minister).filter(|_| is_complete).and_then(|load| load.minister.clone());
     let details = view.details(id).map(|it| it.minister.clone());
     Some(input::Ministry {
         id,
@@ -240,7 +237,7 @@ fn describe(
         minister: member(minister)?,
         clerks: clerks.filter_map(member).collect(),
         report,
-        details: details.unwrap_or(MinisterDetails { by_load, ..Default::default() }),
+        details: details.unwrap_or_default(),
         inodes: view.group(minister, id).map_or(0, |it| it.objects),
         obstacle: None,
         bytes: migration_room::size(view.government, view.last_reports, id),

@@ -44,11 +44,7 @@ pub fn order(government: &Government, decision: &ministry_balance::Decision) -> 
         Rule::Split => migration(MigrationKind::Move)?,
         Rule::Merge => migration(MigrationKind::Merge)?,
     };
-    let order = match government.can_spread() {
-        true => {
-            Order::Relieve { order: Box::new(order), step, resource: decision.resource, buckets }
-        }
-        false => Order::Balanced { order: Box::new(order), step },
-    };
+    let order =
+        Order::Relieve { order: Box::new(order), step, resource: decision.resource, buckets };
     Some(Decision { order, reason: decision.reason.clone() })
 }

@@ -15,9 +15,8 @@ use crate::recovery::failure::Failure;
 /// Returns the proof of the removal. `None`: the file exists, and the members have dropped their false tombstones.
 pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> {
     let Copies { recovery, since, object } = copies;
-    let mut current = recovery.references(copies.pg(), since);
-    current.push(copies.me());
-    let mut nodes = BTreeSet::from_iter(current.iter().copied());
+    let mut nodes = BTreeSet::from_iter(recovery.references(copies.pg(), since));
+    nodes.insert(copies.me());
     nodes.extend(recovery.replication.groups.slaves_for_levelling(copies.pg(), since));
     let found = join_all(nodes.iter().map(async |node| (*node, copies.examine(*node).await))).await;
     let holders = found.iter().filter(|(_, copy)| matches!(copy, Ok(Some(Replica::Purged))));
@@ -30,10 +29,6 @@ pub(super) async fn prove(copies: Copies<'_>) -> Result<Option<Proof>, Failure> 
     let logged = file.registered().await?;
     if logged == Registered::Removed {
         return Ok(Proof::of_removal(object, 0, &logged));
-    }
-    current.retain(|node| holders.contains(node));
-    if let Some(proof) = Proof::of_tombstone(object, &current, &logged) {
-        return Ok(Some(proof));
     }
     // A member that has not answered may have the second tombstone.
     found.into_iter().try_for_each(|(_, copy)| copy.map(drop))?;

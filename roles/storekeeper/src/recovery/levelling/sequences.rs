@@ -17,7 +17,7 @@ use ministry_types::stores::Replica;
 use ministry_types::{NodeId, ObjectId, TruncateMark};
 use ministry_wire::data::Unfinished;
 
-use crate::disk::proof::{Proof, Registered};
+use crate::disk::proof::Proof;
 use crate::recovery::copies::Copies;
 use crate::recovery::destruction;
 use crate::recovery::failure::Failure;
@@ -78,10 +78,6 @@ async fn raise(
     sequence: u64,
 ) -> Result<Option<Proof>, Failure> {
     let logged = copies.registered().await?;
-    if logged == Registered::Unknown {
-        // A mark that cuts nothing would give the blocks of an earlier shadow in this slot to the new one.
-        return Err(Failure::Failed("its minister must decide, after its upgrade".to_owned()));
-    }
     let proof = Proof::of_unlogged(copies.object, sequence, &logged);
     if proof.is_none() {
         let marks = marks_up_to(logged.into_marks(), sequence);

@@ -88,8 +88,8 @@ struct Poll<'a> {
     voters: Voters,
     /// The master's is the first.
     ballots: Vec<Ballot>,
-    /// For each ballot. `None`: the node has an older release, and does not tell.
-    replicas: Vec<Option<Replica>>,
+    /// The copy of each ballot.
+    replicas: Vec<Replica>,
     first_block: u64,
 }
 
@@ -141,11 +141,11 @@ impl Poll<'_> {
     }
 
     fn sequence(&self, at: usize) -> Option<u64> {
-        self.replicas[at]?.sequence()
+        self.replicas[at].sequence()
     }
 
     fn length(&self, at: usize) -> Option<u64> {
-        match self.replicas[at]? {
+        match self.replicas[at] {
             Replica::Usable { length, .. } => Some(length),
             _ => None,
         }
@@ -167,7 +167,7 @@ impl Poll<'_> {
         open
     }
 
-    /// Asks for the truncations. A copy that is absent has no vote: its holes say nothing.
+    /// Asks for the truncations. A copy that is absent has no vote: its holes say nothing. Neither has a member that has left meanwhile.
     async fn examine(&mut self) -> Result<(), Failure> {
         let others: Vec<NodeId> = self.ballots[1..].iter().map(|ballot| ballot.node).collect();
         let found = self.copies.survey(&others).await?;
@@ -177,8 +177,8 @@ impl Poll<'_> {
         if let Some(node) = self.ballots.iter().map(|ballot| ballot.node).find(is_refilled) {
             return Err(Failure::Unusable(node, DataError::Damaged { block: self.first_block }));
         }
-        self.ballots.retain(|ballot| !is_unusable(ballot.node));
-        self.replicas = self.ballots.iter().map(|ballot| of(ballot.node)).collect();
+        self.ballots.retain(|ballot| of(ballot.node).is_some() && !is_unusable(ballot.node));
+        self.replicas = self.ballots.iter().filter_map(|ballot| of(ballot.node)).collect();
         Ok(())
     }
 
@@ -239,13 +239,6 @@ impl Poll<'_> {
     fn decide(&self, block: u64, voted: &mut Voted) -> Result<Vec<Replacement>, Failure> {
         let digests = self.digests(block);
         let intact = || (0..digests.len()).filter(|at| digests[*at] != DAMAGED_DIGEST);
-        let is_contested =
-            intact().any(|at| intact().any(|other| !reads_same(digests[at], digests[other])));
-        if is_contested && self.replicas.contains(&None) {
-            let text = format!("block {block} differs, and a member has an older release");
-            voted.findings.trouble.get_or_insert(text);
-            return Ok(Vec::new());
-        }
         let preferred = self.preferred(block, &digests);
         let is_tied =
             self.ballots.iter().any(|of| of.tied.contains(&((block - self.first_block) as usize)));

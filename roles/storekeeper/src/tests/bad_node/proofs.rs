@@ -118,7 +118,7 @@ async fn one_tombstone_does_not_stop_a_group_after_a_blackout() {
         let mut bench = Bench::new().await;
         bench.write(0, bytes(3, 9_000)).await;
         if is_true {
-            bench.cluster.register(bench.object.inode, Registered::RemovedOrStaged);
+            bench.cluster.register(bench.object.inode, Registered::Removed);
         }
         bench.cut_power(&[0, 1, 2]);
         bench.launch(&[0, 1, 2]);
@@ -147,28 +147,10 @@ async fn a_member_that_has_lost_an_object_is_named_although_it_has_missed_a_writ
 
 #[tokio::test(start_paused = true)]
 async fn content_that_is_ahead_of_the_log_outlasts_a_master_that_has_lost_it() {
-    for logged in [Registered::Pending, Registered::RemovedOrStaged] {
-        let mut bench = Bench::new().await;
-        bench.cluster.register(bench.object.inode, logged);
-        bench.restart_master_without_its_object(None).await;
-        bench.assert_read().await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn under_an_old_minister_only_the_tombstone_of_a_member_in_sync_removes_a_file() {
-    for (holder, is_kept) in [(0, false), (1, false), (2, true)] {
-        let mut bench = Bench::new().await;
-        bench.stop(2).await;
-        bench.write(0, bytes(3, 9_000)).await;
-        bench.cluster.register(bench.object.inode, Registered::RemovedOrStaged);
-        bench.launch(&[2]);
-        bench.cluster.stores[&bench.members[holder]].purge(bench.object).unwrap();
-        sleep(REST).await;
-        // A slave that is not compared waits for the minister, which repeats its purge.
-        assert_eq!([0, 2].map(|member| bench.has_object(member)), [is_kept; 2], "{holder}");
-        assert_eq!(bench.named(), Vec::from_iter(is_kept.then_some(2)));
-    }
+    let mut bench = Bench::new().await;
+    bench.cluster.register(bench.object.inode, Registered::Pending);
+    bench.restart_master_without_its_object(None).await;
+    bench.assert_read().await;
 }
 
 #[tokio::test(start_paused = true)]

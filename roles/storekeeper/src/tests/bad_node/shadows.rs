@@ -56,7 +56,7 @@ impl Bench {
         self.bytes[size..].fill(0);
     }
 
-    /// As a minister does it from feature level 4 on.
+    /// As a minister does it.
     fn cut_with_notice(&mut self, size: usize) {
         self.marks.push(mark(self.next_sequence(), NOTICE_SIZE));
         self.cut(size);
@@ -315,20 +315,6 @@ impl Bench {
         self.take_leave(2).await;
         all
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_member_with_a_pruned_shadow_returns_although_an_old_minister_lists_none() {
-    let mut bench = Bench::new().await;
-    let all = bench.leave_with_three_shadows().await;
-    bench.prune(all[0].shadow, None).await;
-    bench.cluster.register(bench.object.inode.shadow(0), Registered::Unknown);
-    bench.shut_down(&[1]).await;
-    bench.launch(&[1]);
-    sleep(REST).await;
-    bench.start(2).await;
-    assert_eq!((bench.are_right(), bench.named()), (vec![true; 3], Vec::new()));
-    bench.assert_kept(&all[1]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::operations::{Answer, Query};
-use ministry_types::quota::{ALLOWANCE_LIFETIME, QuotaStatus, Usage};
+use ministry_types::quota::{ALLOWANCE_LIFETIME, QuotaStatus};
 use ministry_types::{Caller, FsError, InodeId};
 use ministry_wire::usage::{QuotaReply, QuotaRequest, RoomReply};
 use tokio::time::{Instant, timeout};
 
 use super::in_time;
 use super::waiting::Shortage;
-use crate::cluster::retry::{Attempt, Refused};
+use crate::cluster::retry::Attempt;
 use crate::metadata::{Metadata, unexpected};
 use crate::pending::allowances::{Account, Allowance, Charge, Ministers};
 
@@ -141,21 +140,10 @@ impl Metadata {
         request: QuotaRequest,
         with_trees: bool,
     ) -> Attempt<Option<RoomReply>> {
-        let (ministries, ministry, copy) =
-            (&self.sessions.ministries, request.ministry, request.clone());
-        let attempt = ministries.attempt_since(
-            WIRE_VERSION_OF_LEVEL_3,
-            ministry,
-            |client, context| async move { client.room(context, copy, with_trees).await },
-        );
-        match attempt.await {
-            Attempt::NotDone(Refused::Denied(FsError::NotSupported)) => {}
-            attempt => return attempt,
-        }
-        let attempt = ministries.attempt(ministry, |client, context| async move {
-            let widen = |quota| RoomReply { quota, enclosing: None, in_trees: Usage::default() };
-            Ok(client.quota(context, request).await?.map(|reply| reply.map(widen)))
-        });
+        let attempt =
+            self.sessions.ministries.attempt(request.ministry, |client, context| async move {
+                client.room(context, request, with_trees).await
+            });
         attempt.await
     }
 

@@ -30,11 +30,6 @@ impl SessionLevel {
 }
 
 impl Journal {
-    /// Returns the highest level that both the client and the ministry are known to have.
-    pub fn allowed_level(&self) -> FeatureLevel {
-        self.inner.read().level.allowed
-    }
-
     /// Records a level that both the client and the ministry have.
     pub fn allow_level(&self, level: FeatureLevel) {
         let allowed = &mut self.inner.write().level.allowed;

@@ -40,6 +40,7 @@ impl Bench {
         let mut bench = Bench { kv, rules, cache, journal, directory, sequence: 0 };
         let (epoch, session, node) = (Epoch(1), SESSION, NodeId([1; 32]));
         bench.apply(&Command::Reign { epoch, node, time: Timestamp(1) });
+        bench.apply(&Command::SetLevel { epoch, level: FeatureLevel::SERVED_MIN });
         bench.apply(&Command::AddRanges { epoch, ranges: vec![(InodeId(0), InodeId(1 << 40))] });
         bench.apply(&Command::Found { epoch, time: Timestamp(1) });
         bench.apply(&Command::OpenSession { epoch, session, client: ClientId::default() });
@@ -99,11 +100,11 @@ impl Bench {
         self.sequence += 1;
         let (epoch, session, slot, sequence) = (Epoch(1), SESSION, 1, self.sequence);
         let count = steps.len();
-        let journal =
-            Command::JournalAt { epoch, level, request: (session, slot, sequence), steps };
+        let (request, time) = ((session, slot, sequence), Timestamp(2000));
+        let journal = Command::JournalReceived { epoch, level, request, steps, time };
         let done = Ok(Outcome::Journaled { done: count as u32, error: None });
         assert_eq!(self.apply(&journal), CommandReply::Change(done));
-        self.journal.sent(count - announcements, Timestamp(2000), &self.cache);
+        self.journal.sent(count - announcements, time, &self.cache);
         count - announcements
     }
 }
@@ -463,7 +464,6 @@ async fn an_existing_file_leaves_when_its_own_changes_are_in_the_log() {
 #[tokio::test(start_paused = true)]
 async fn files_without_a_name_are_created_and_linked_here() {
     let (mut bench, parent, _) = with_existing(&[]);
-    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::SERVED_MIN });
     let create = Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 };
     bench.get(&create);
     let [closed, linked] = [(); 2].map(|()| match bench.here(&create) {
@@ -483,7 +483,6 @@ async fn files_without_a_name_are_created_and_linked_here() {
 #[tokio::test(start_paused = true)]
 async fn the_minister_links_a_file_without_a_name_whose_directory_has_left() {
     let mut bench = Bench::new();
-    bench.apply(&Command::SetLevel { epoch: Epoch(1), level: FeatureLevel::SERVED_MIN });
     let parent = bench.create(bench.directory, "below", FileKind::Directory);
     let created = bench.here(&Operation::CreateUnnamed { parent, permissions: 0o600, umask: 0 });
     let Ok(Outcome::Attributes(Attributes { inode, .. })) = created else { panic!("{created:?}") };

@@ -502,19 +502,20 @@ impl Ministry for Node {
     }
 
     async fn journal(self, _: Context, request: JournalRequest) -> Result<JournalReply, Refusal> {
-        let JournalRequest { ministry, id, steps, .. } = request;
+        let JournalRequest { ministry, id, steps, level, .. } = request;
+        let (request, time) = ((id.session, id.slot, id.sequence), self.cluster.now());
         self.replica(ministry)?;
-        let reply = self.cluster.command(ministry, |epoch| Command::Journal {
+        let reply = self.cluster.command(ministry, |epoch| Command::JournalReceived {
             epoch,
-            session: id.session,
-            slot: id.slot,
-            sequence: id.sequence,
+            level,
+            request,
             steps,
+            time,
         });
         let index = LogIndex(self.cluster.inner.replicas.lock()[&ministry].index);
         match reply {
             CommandReply::Change(Ok(Outcome::Journaled { done, error })) => {
-                Ok(JournalReply { index, done, error, time: self.cluster.now() })
+                Ok(JournalReply { index, done, error, time })
             }
             other => panic!("{other:?}"),
         }
@@ -555,7 +556,7 @@ impl Ministry for Node {
         _: MinistryId,
         _: SnapshotQuery,
     ) -> Result<Result<SnapshotAnswer, FsError>, Refusal> {
-        Ok(Err(FsError::NotSupported))
+        Ok(Err(FsError::NotFound))
     }
 
     async fn late_journal(

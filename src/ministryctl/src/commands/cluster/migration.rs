@@ -115,8 +115,7 @@ async fn run(
     path: String,
     flags: &MigrationFlags,
 ) -> Result<(), Failure> {
-    let MigrationFlags { large_directories, batch_inodes, .. } = *flags;
-    let options = MigrationOptions { large_directories, batch_inodes };
+    let options = MigrationOptions { batch_inodes: flags.batch_inodes, ..Default::default() };
     let request = &MigrationRequest { goal, path, options };
     if flags.dry_run {
         access.allow_slow_calls(SURVEY_TIME_MAX + 2 * ATTEMPT_TIMEOUT);

@@ -69,7 +69,6 @@ fn explain(path: &Path, error: &io::Error) -> Failure {
     let (kind, advice) = match (error.kind(), error.raw_os_error()) {
         (io::ErrorKind::InvalidInput | io::ErrorKind::NotFound, _) => (Kind::Usage, ""),
         (io::ErrorKind::TimedOut, _) => (Kind::Unknown, "; run 'ministryctl doctor'"),
-        (_, Some(libc::ENOTTY)) => (Kind::Failed, "; an older program serves it: mount again"),
         _ => (Kind::Failed, ""),
     };
     Failure::text(kind, format!("cannot sync {}: {error}{advice}", path.text()))

@@ -25,7 +25,6 @@ pub async fn run(global: &Global, command: &BackupCommand) -> Result<(), Failure
     };
     let paths = volumes::current_paths(access, &volumes).await;
     if let Some((args, interval)) = change {
-        retention::require(access, "a record of backups").await?;
         let id = match target::directory(access, &args.path, args.fs_path).await {
             Ok(top) if interval.is_some() && volumes.get(VolumeId(top.inode)).is_none() => {
                 let text =

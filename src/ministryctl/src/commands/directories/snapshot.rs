@@ -10,7 +10,7 @@ use anyhow::anyhow;
 use ministry_admin::copying::require_all;
 use ministry_admin::snapshots::reader::Reader;
 use ministry_admin::snapshots::restore::{self, Preview};
-use ministry_admin::snapshots::{self, ask, open};
+use ministry_admin::snapshots::{self, ask};
 use ministry_admin::{Access, Failure, retention, target, volumes};
 use ministry_mirror::manifest::Difference;
 use ministry_report::schema::{self, CreatedSnapshotOut, RestoredOut, SnapshotOut};
@@ -87,7 +87,7 @@ fn report(global: &Global, out: &RestoredOut) -> Result<(), Failure> {
 
 /// Carries out a command about the table of snapshots.
 async fn administer(global: &Global, command: &SnapshotCommand) -> Result<(), Failure> {
-    let access = &mut open(&global.options()).await?;
+    let access = &mut global.access()?;
     let kept = retention::read(access).await?;
     let ((row, path), state) = match command {
         SnapshotCommand::List { path, fs_path } => {
@@ -160,9 +160,6 @@ async fn create(
     name: Option<String>,
     is_temporary: bool,
 ) -> Result<(), Failure> {
-    if is_temporary {
-        retention::require(access, "--temporary").await?;
-    }
     name.as_deref().map_or(Ok(()), check_name).map_err(|why| anyhow!(why))?;
     let top = target::directory(access, &args.path, args.fs_path).await?;
     let (row, existed) = snapshots::create(access, &top, name.as_deref()).await?;

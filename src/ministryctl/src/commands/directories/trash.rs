@@ -114,7 +114,6 @@ async fn set(global: &Global, args: &SetArgs) -> Result<(), Failure> {
     let keep = args.keep.map_or(present, |keep| keep.0);
     if let Some(Limit(Some(bound))) = args.max_bytes {
         retention::check_bound(bound).map_err(|why| Failure::text(Kind::Usage, why))?;
-        retention::require(access, "--max-bytes").await?;
         if keep.is_none() {
             let text = format!(
                 "--max-bytes needs a time in --keep, because {} would have no trash of its own",

@@ -64,19 +64,16 @@ fn report(volume: &Volume, path: String, state: &'static str) -> VolumeOut {
 async fn list(access: &mut Access, inner: Option<VolumeId>) -> Result<VolumesOut, Failure> {
     let table = volumes(access).await?;
     let wanted = table.iter().filter(|of| inner.is_none_or(|inner| table.contains(of.id, inner)));
-    let (mut bounds, mut sizes) = (BTreeMap::new(), None);
+    let (mut bounds, mut sizes) = (BTreeMap::new(), BTreeMap::new());
     if table.iter().any(|of| table.has_own_trash(of.id)) {
         (bounds, sizes) =
             (retention::read(access).await?.trash_bounds, retention::trash_sizes(access).await?);
     }
     let paths = current_paths(access, &table).await;
-    let mut volumes = Vec::from_iter(wanted.map(|of| {
-        VolumeOut {
-            trash_max_bytes: bounds.get(&of.id).map(|bound| bound.max_bytes),
-            trash_bytes: (sizes.as_ref().filter(|_| table.has_own_trash(of.id)))
-                .map(|sizes| sizes.get(&of.id).copied().unwrap_or(0)),
-            ..report(of, paths[&of.id].clone(), state(&table, of.id))
-        }
+    let mut volumes = Vec::from_iter(wanted.map(|of| VolumeOut {
+        trash_max_bytes: bounds.get(&of.id).map(|bound| bound.max_bytes),
+        trash_bytes: table.has_own_trash(of.id).then(|| sizes.get(&of.id).copied().unwrap_or(0)),
+        ..report(of, paths[&of.id].clone(), state(&table, of.id))
     }));
     volumes.sort_by(|one, other| one.path.cmp(&other.path));
     Ok(VolumesOut { volumes })

@@ -16,8 +16,7 @@ use ministry_report::schema::{
 };
 use ministry_report::{migrations, status as report};
 use ministry_telemetry::progress::Progress;
-use ministry_transport::{CallError, Service, Target};
-use ministry_types::format::{WIRE_VERSION_OF_LEVEL_3, WIRE_VERSION_OF_LEVEL_4};
+use ministry_transport::{Service, Target};
 use ministry_types::government::NodeCondition;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
 use ministry_wire::admin::{AdminClient, Status};
@@ -106,13 +105,12 @@ fn add_hosts(nodes: &mut [NodeOut], hosts: &Hosts) {
     }
 }
 
-/// Asks the node that has given the status, unless it is of an older release. Other findings say why it does not answer.
+/// Asks the node that has given the status. Other findings say why it does not answer.
 async fn inventory(access: &Access, status: &Status) -> Option<Inventory> {
     let target = Target::node(status.node, status.map.address(status.node)?);
     let request = |client: AdminClient, context| async move { client.inventory(context).await };
     let peers = access.peers();
-    let asked =
-        peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, ATTEMPT_TIMEOUT, request);
+    let asked = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request);
     let mut inventory = asked.await.ok()?;
     // The table has the paths with which the volumes were made.
     let named = Vec::from_iter(inventory.volumes.iter_mut().filter(|of| is_near_quota(of)));
@@ -135,13 +133,12 @@ fn president(status: &Status) -> Option<Target> {
     Some(Target::node(president, status.map.address(president)?))
 }
 
-/// Adds the bad links, of which a president of an older release knows nothing. [`health`] reports one that is silent.
+/// Adds the bad links. [`health`] reports a president that is silent.
 async fn with_links(access: &Access, status: Status) -> Status {
     let Some(target) = president(&status) else { return status };
     let request = |client: AdminClient, context| async move { client.bad_links(context).await };
     let peers = access.peers();
-    let answer =
-        peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, ATTEMPT_TIMEOUT, request);
+    let answer = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request);
     Status { bad_links: answer.await.unwrap_or_default(), ..status }
 }
 
@@ -151,8 +148,7 @@ async fn with_black_holes(access: &Access, status: Status) -> Status {
     let Some(target) = president(&status).filter(|_| is_any_down) else { return status };
     let peers = access.peers();
     let request = |client: AdminClient, context| async move { client.black_holes(context).await };
-    let nodes =
-        peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, ATTEMPT_TIMEOUT, request);
+    let nodes = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request);
     Status { black_holes: nodes.await.unwrap_or_default(), ..status }
 }
 
@@ -162,23 +158,17 @@ async fn flapping_nodes(access: &Access, status: &Status) -> Vec<Finding> {
     let peers = access.peers();
     let request =
         |client: AdminClient, context| async move { client.flapping_nodes(context).await };
-    let nodes =
-        peers.call_since(WIRE_VERSION_OF_LEVEL_4, target, Service::Admin, ATTEMPT_TIMEOUT, request);
+    let nodes = peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request);
     of_flapping_nodes(status, &nodes.await.unwrap_or_default())
 }
 
-/// Asks the president about stores and clocks. One of an older release knows nothing of them. Any other failure is
-/// returned as a finding.
+/// Asks the president about stores and clocks. A failure is returned as a finding.
 pub async fn health(access: &Access, status: &Status) -> (ClusterHealth, Vec<Finding>) {
     let Some(target) = president(status) else { return Default::default() };
     let peers = access.peers();
     let request = |client: AdminClient, context| async move { client.health(context).await };
-    match peers
-        .call_since(WIRE_VERSION_OF_LEVEL_3, target, Service::Admin, ATTEMPT_TIMEOUT, request)
-        .await
-    {
+    match peers.call(target, Service::Admin, ATTEMPT_TIMEOUT, request).await {
         Ok(health) => (health, Vec::new()),
-        Err(CallError::Unsendable { .. }) => Default::default(),
         Err(error) => (ClusterHealth::default(), of_unknown_health(&error.to_string())),
     }
 }

@@ -22,7 +22,7 @@ pub async fn findings(global: &Global, status: &Status) -> Vec<Finding> {
         if retention.backups.is_empty() && volumes.iter().all(|of| of.settings.trash().is_none()) {
             return Ok(Vec::new());
         }
-        let Some(sizes) = trash_sizes(access).await? else { return Ok(Vec::new()) };
+        let sizes = trash_sizes(access).await?;
         for (id, path) in volumes::current_paths(access, &volumes).await {
             if let Some(row) = volumes.get(id).cloned() {
                 volumes.insert(Volume { path, ..row });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
-use ministry_admin::{Access, Failure, Kind, authority, certificates, nodes, retention};
+use ministry_admin::{Access, Failure, Kind, authority, certificates, nodes};
 use ministry_report::schema::{AuthorityOut, MachineOut};
 use ministry_report::text::time;
 use ministry_telemetry::progress::Progress;
@@ -18,15 +18,9 @@ use crate::cli::authority::{AuthorityCommand, CertificateCommand, RotateArgs};
 use crate::commands::print;
 use crate::table;
 
-async fn open(global: &Global) -> Result<Access, Failure> {
-    let mut access = global.access()?;
-    retention::require(&mut access, "this command").await?;
-    Ok(access)
-}
-
 /// `authority`.
 pub async fn run(global: &Global, command: &AuthorityCommand) -> Result<(), Failure> {
-    let mut access = open(global).await?;
+    let mut access = global.access()?;
     if let AuthorityCommand::Rotate(args) = command {
         rotate(&mut access, args).await?;
     }
@@ -38,13 +32,12 @@ async fn rotate(access: &mut Access, args: &RotateArgs) -> Result<(), Failure> {
         RotationRequest { rotations: authority::status(access).await?.rotations, theft: None };
     if let Some((node, since)) = args.stolen.as_ref().zip(args.since) {
         let (status, register) = (access.status().await?, certificates::read(access).await?);
-        let node =
-            nodes::find_even_removed(access, &status, &register.unwrap_or_default(), node).await?;
+        let node = nodes::find_even_removed(access, &status, &register, node).await?;
         request.theft = Some(Theft { node, since, kept: args.keep.iter().cloned().collect() });
     }
     let blocked = authority::rotate(access, &request, true).await?;
     if !args.yes {
-        confirm(&request, &certificates::read(access).await?.unwrap_or_default(), &blocked)?;
+        confirm(&request, &certificates::read(access).await?, &blocked)?;
         access.renew();
     }
     authority::rotate(access, &request, false).await?;
@@ -123,9 +116,7 @@ async fn describe(access: &mut Access) -> Result<AuthorityOut, Failure> {
         }
         _ => subject == own.peer().subject && own.authority_hash() == state.hash,
     };
-    for Registered { subject, holder, is_revoked } in
-        certificates::read(access).await?.unwrap_or_default()
-    {
+    for Registered { subject, holder, is_revoked } in certificates::read(access).await? {
         if !is_revoked
             && (holder.is_blocked || holder.rotations < state.rotations && !follows(subject))
         {
@@ -192,7 +183,7 @@ pub async fn admit(
         (_, Ok(id), false) => Subject::Node(id),
         _ => return Err(Failure::text(Kind::Usage, "the id of an operator has 32 digits")),
     };
-    let mut access = open(global).await?;
+    let mut access = global.access()?;
     let is_listed = |of: &MachineOut| of.id == *id && of.role == subject.role().name();
     let machines = describe(&mut access).await?.machines;
     if !machines.iter().any(is_listed) {

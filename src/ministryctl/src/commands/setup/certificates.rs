@@ -18,8 +18,7 @@ use crate::table;
 /// Lists the certificates of one role.
 pub async fn list(global: &Global, role: Role) -> Result<(), Failure> {
     let mut access = global.access()?;
-    retention::require(&mut access, "the register of certificates").await?;
-    let mut rows = certificates::read(&mut access).await?.unwrap_or_default();
+    let mut rows = certificates::read(&mut access).await?;
     rows.retain(|row| row.subject.role() == role);
     let grants = volumes::grants(&mut access).await?;
     let connections = certificates::connections(&mut access).await?.into_iter();

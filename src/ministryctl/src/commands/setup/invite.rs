@@ -2,7 +2,7 @@
 
 use ministry_admin::access::Repeat;
 use ministry_admin::credentials::Credentials;
-use ministry_admin::{Access, Failure, Kind, retention};
+use ministry_admin::{Access, Failure, Kind};
 use ministry_report::schema::{TokenOut, TokensOut};
 use ministry_report::status as report;
 use ministry_wire::admin::InviteRole;
@@ -29,9 +29,6 @@ pub async fn run(global: &Global, args: &InviteArgs) -> Result<(), Failure> {
         (_, true) => InviteRole::Client,
         _ => InviteRole::Operator,
     };
-    if args.name.is_some() {
-        retention::require(&mut access, "--name").await?;
-    }
     let grant = match is_limited {
         true => Some(grants::prepare(&mut access, &args.grant).await?),
         false => None,

@@ -21,7 +21,7 @@ pub async fn run(global: &Global, args: &RevokeArgs, role: Role) -> Result<(), F
         Err(_) => {
             let (_, clients) = top::activity(&mut access).await?;
             let connected = clients.iter().map(|client| client.client).collect();
-            choose(&args.id, role, &connected, register.as_deref().unwrap_or_default())?
+            choose(&args.id, role, &connected, &register)?
         }
     };
     let is_own = access.saved_identity().await.peer().client() == Some(id);
@@ -39,8 +39,8 @@ pub async fn run(global: &Global, args: &RevokeArgs, role: Role) -> Result<(), F
              'ministryctl invite --operator --data DIR' on a node"
         );
     }
-    let is_known = register.as_ref().map(|rows| rows.iter().any(|row| id_of(row) == Some(id)));
-    if let Some(register) = register.filter(|_| is_known == Some(false)) {
+    let is_known = register.iter().any(|row| id_of(row) == Some(id));
+    if !is_known {
         warn_of_unknown(id, &register);
     }
     print(global, &serde_json::json!({ "revoked": id.to_string(), "known": is_known }), |_| {

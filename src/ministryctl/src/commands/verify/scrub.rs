@@ -17,8 +17,6 @@ use ministry_check::Cluster;
 use ministry_client::{AccessRules, Client, TrashEvent, TrashFilter};
 use ministry_report::node_names::NodeNames;
 use ministry_telemetry::progress::Progress;
-use ministry_transport::CallError;
-use ministry_types::format::WIRE_VERSION_OF_LEVEL_3;
 use ministry_types::government::ClusterMap;
 use ministry_types::operations::AccessTimes;
 use ministry_types::stores::ScrubFindings;
@@ -108,8 +106,11 @@ impl Scrub {
                 anyhow!("node {} has no replica that is in sync: {see}", node.short()).into()
             );
         }
-        for (node, answer) in self.findings(true).await {
-            answer.map_err(|error| anyhow!("node {} cannot take part: {error}", node.short()))?;
+        if let Some((node, _)) = self.findings(true).await.iter().find(|(_, found)| found.is_none())
+        {
+            return Err(
+                anyhow!("node {} cannot take part: it does not answer", node.short()).into()
+            );
         }
         Ok(())
     }
@@ -208,13 +209,7 @@ impl Scrub {
             let start = |client: AdminClient, context| async move {
                 client.scrub_part(context, part.clone()).await
             };
-            let started = match part {
-                ScrubPart::Prefer { .. } => {
-                    let answers = access.ask_all_since(WIRE_VERSION_OF_LEVEL_3, &self.map, start);
-                    answers.await.into_iter().map(|(node, answer)| (node, answer.ok())).collect()
-                }
-                _ => access.ask_all(&self.map, start).await,
-            };
+            let started = access.ask_all(&self.map, start).await;
             if let Some((node, started)) =
                 started.into_iter().find(|(_, started)| *started != Some(true))
             {
@@ -238,14 +233,14 @@ impl Scrub {
         Ok(sums)
     }
 
-    async fn findings(&self, of_part: bool) -> BTreeMap<NodeId, Result<ScrubFindings, CallError>> {
+    async fn findings(&self, of_part: bool) -> BTreeMap<NodeId, Option<ScrubFindings>> {
         let ask = move |client: AdminClient, context| async move {
             client.scrub_findings(context, of_part).await
         };
-        self.access.ask_all_since(WIRE_VERSION_OF_LEVEL_3, &self.map, ask).await
+        self.access.ask_all(&self.map, ask).await
     }
 
-    /// Adds the findings of the nodes that can tell them. The reports count the failures of all nodes.
+    /// Adds the findings of the nodes that answer. The reports count the failures of all nodes.
     async fn with_findings(&self, reports: Reports, of_part: bool) -> Results {
         let mut results = Results { reports, ..Results::default() };
         for findings in self.findings(of_part).await.into_values().flatten() {

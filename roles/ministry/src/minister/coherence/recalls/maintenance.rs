@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt};
 use ministry_namespace::{Command, SuspensionStep};
-use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{InodeId, SessionId};
@@ -80,10 +79,9 @@ impl Recalls {
         let (written, has_expired) =
             (written.concat(), self.reign.sessions.ending().contains(&session));
         let has_journal = has_expired && self.reign.leases.has_names(session);
-        let spares = has_expired && self.reign.level()? >= FeatureLevel::OUTAGES;
         // A fence would cut off the data whose reports the journal still has. The client is disconnected instead.
         let spared = self.reign.select(&written, |state, file| {
-            Ok(spares && self.may_be_journaled(state, session, file, has_journal)?)
+            Ok(has_expired && self.may_be_journaled(state, session, file, has_journal)?)
         })?;
         let spared = BTreeSet::from_iter(spared);
         files.extend(written.into_iter().filter(|file| !spared.contains(file)));
@@ -128,10 +126,8 @@ impl Recalls {
         heir: Option<SessionId>,
     ) -> Result<(), Refusal> {
         match self.reign.sessions.left_open(session) {
-            Some(open) if self.reign.level()? >= FeatureLevel::SUSPENSIONS => {
-                self.suspend(session, open, heir).await?
-            }
-            _ => self
+            Some(open) => self.suspend(session, open, heir).await?,
+            None => self
                 .member
                 .command(&Command::EndSession { epoch: self.reign.epoch, session })
                 .await

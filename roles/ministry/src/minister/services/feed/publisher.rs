@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use ministry_namespace::FeedStep;
 use ministry_types::feed::{Author, Change, EventKind, FeedEntry, Gap, Publication, path_bytes};
-use ministry_types::format::FeatureLevel;
 use ministry_types::limits::{COMMAND_BYTES_MAX, EVENT_BYTES_MAX};
 use ministry_types::{FileKind, InodeId, MinistryId};
 use ministry_wire::minister::Refusal;
@@ -146,7 +145,7 @@ impl<'a> Publisher<'a> {
             let whole = match entry {
                 FeedEntry::Change(change) | FeedEntry::Authored(change, _) => {
                     match found.get(&change.top()) {
-                        Some(Some(paths)) if self.needs_parts(paths)? => {
+                        Some(Some(paths)) if Self::needs_parts(paths) => {
                             if end == from {
                                 (entries, end) =
                                     (self.publish_names(&change, author, from).await?, entry_end);
@@ -181,10 +180,9 @@ impl<'a> Publisher<'a> {
     }
 
     /// Returns whether these paths are of a file whose change gets publications of its own.
-    fn needs_parts(&self, paths: &Paths) -> Result<bool, Refusal> {
+    fn needs_parts(paths: &Paths) -> bool {
         let bytes: usize = paths.iter().map(|path| path_bytes(path)).sum();
-        Ok((paths.len() > FEW_NAMES_MAX || (paths.len() > 1 && bytes > EVENT_BYTES_MAX))
-            && self.feed.reign.level()? >= FeatureLevel::PARTIAL_PUBLICATIONS)
+        paths.len() > FEW_NAMES_MAX || (paths.len() > 1 && bytes > EVENT_BYTES_MAX)
     }
 
     /// Publishes the change at an offset for each name of its file, in parts. Returns the last part.

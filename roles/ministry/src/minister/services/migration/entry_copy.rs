@@ -12,12 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_namespace::{Command, MigrationStep};
-use ministry_types::format::{FeatureLevel, WIRE_VERSION_OF_LEVEL_3};
 use ministry_types::inode_set::InodeSet;
-use ministry_types::limits::{BATCH_INODES_MAX, MIGRATED_ENTRIES_MAX};
-use ministry_types::migration::{
-    BatchNumber, CopiedEntries, EntriesPart, Migration, MigrationOptions,
-};
+use ministry_types::limits::BATCH_INODES_MAX;
+use ministry_types::migration::{BatchNumber, CopiedEntries, EntriesPart, Migration};
 use ministry_types::{InodeId, MinistryId};
 use ministry_wire::minister::Refusal;
 use tokio::time::sleep;
@@ -56,7 +53,7 @@ impl EntryCopy {
         let entries =
             migrations.reign.read(|state| machine.namespace().entry_count(state, inode))?;
         let limit = migration.options.batch_inodes.map_or(BATCH_INODES_MAX as u64, u64::from);
-        if entries <= Some(limit) || !migrations.copies_entries() {
+        if entries <= Some(limit) {
             return Ok(None);
         }
         let changed = machine.entry_changes.record(inode);
@@ -128,11 +125,9 @@ impl EntryCopy {
         let part =
             EntriesPart { batch, directory: self.directory(), part: self.parts, entries, frozen };
         self.parts += 1;
-        let sent = migrations.reign.call_minister_since(
-            WIRE_VERSION_OF_LEVEL_3,
-            target,
-            |node, context| async move { node.copy_entries(context, target, part).await },
-        );
+        let sent = migrations.reign.call_minister(target, |node, context| async move {
+            node.copy_entries(context, target, part).await
+        });
         sent.await?;
         migrations.reached("copied", batch);
         Ok(())
@@ -140,22 +135,9 @@ impl EntryCopy {
 }
 
 impl Migrations {
-    fn copies_entries(&self) -> bool {
-        self.reign.level().is_ok_and(|level| level >= FeatureLevel::COPIED_ENTRIES)
-    }
-
-    /// Returns the largest number of entries with which a directory moves.
-    pub(crate) fn entries_max(&self, options: MigrationOptions) -> u64 {
-        if options.large_directories || self.copies_entries() {
-            u64::MAX
-        } else {
-            MIGRATED_ENTRIES_MAX
-        }
-    }
-
     /// Logs entries for this ministry. Cancel safe: the source then has the batch aborted.
     pub(crate) async fn copy_entries(&self, part: EntriesPart) -> Result<(), Refusal> {
-        self.admit_records(FeatureLevel::COPIED_ENTRIES).await?;
+        self.admit_records()?;
         self.reign.await_thaw().await?;
         self.log_migration(MigrationStep::CopyEntries(part)).await?.then_some(()).ok_or_else(busy)
     }

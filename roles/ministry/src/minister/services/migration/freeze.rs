@@ -134,12 +134,10 @@ impl Freezer<'_> {
         stays: fn(&Admission, InodeId) -> bool,
     ) -> Result<Selection, Refusal> {
         let (admission, wanted) = (Arc::clone(&self.migrations.admission), Arc::clone(wanted));
-        let (inodes, entries) =
-            (self.inodes_max, self.migrations.entries_max(self.migration.options));
-        let within = within.cloned();
+        let (inodes, within) = (self.inodes_max, within.cloned());
         let selected = self.migrations.reign.scan(move |namespace, state| {
             let is_in_use = &|inode| stays(&admission, inode);
-            let limits = SelectionLimits { inodes, entries, is_in_use };
+            let limits = SelectionLimits { inodes, entries: u64::MAX, is_in_use };
             match &within {
                 Some(numbers) => namespace.select_within(state, &wanted, numbers, limits),
                 None => namespace.select(state, &wanted, limits),

@@ -180,7 +180,7 @@ impl Plan {
         if self.active.is_empty() {
             return Ok(());
         }
-        let mut walk = Walk::new(&self.active, migrations.entries_max(self.migration.options));
+        let mut walk = Walk::new(&self.active);
         walk.descends = false;
         walk.found.extend(&self.urgent);
         while !walk.has_ended() {
@@ -201,25 +201,17 @@ impl Plan {
             self.deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
             sleep(PASS_PAUSE).await;
         }
-        let Migration { roots, options, kind, .. } = &self.migration;
-        let is_merge = *kind == MigrationKind::Merge;
-        let walk =
-            self.walk.get_or_insert_with(|| Walk::new(roots, migrations.entries_max(*options)));
+        let walk = self.walk.get_or_insert_with(|| Walk::new(&self.migration.roots));
         let entered = walk.step(migrations).await?;
         self.note_inside(entered);
         let Some(mut walk) = self.walk.take_if(|walk| walk.has_ended()) else { return Ok(None) };
-        let mut found = walk.take_found();
-        if is_merge && !walk.large.is_empty() {
-            // The ministry cannot be removed, so the rest need not move either.
-            found.clear();
-        }
+        let found = walk.take_found();
         let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
         if found.is_empty() || is_late {
             return Ok(Some(Remainder {
                 in_use: found.len() as u64,
-                large_directories: walk.large.len() as u64,
-                examples: walk.large.into_iter().chain(found).take(EXAMPLES_MAX).collect(),
-                is_map_full: false,
+                examples: found.into_iter().take(EXAMPLES_MAX).collect(),
+                ..Remainder::default()
             }));
         }
         self.passes += u32::from(walk.is_complete());

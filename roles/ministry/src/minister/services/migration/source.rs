@@ -47,7 +47,7 @@ impl Migrations {
 
     /// Counts what a migration would move. Cancel safe.
     pub(crate) async fn survey(&self, request: SurveyRequest) -> Result<Survey, Refusal> {
-        let mut walk = Walk::new(&request.roots, self.entries_max(request.options));
+        let mut walk = Walk::new(&request.roots);
         let began = Instant::now();
         while !walk.has_ended() && began.elapsed() < SURVEY_TIME_MAX / 2 {
             walk.step(self).await?;
@@ -72,7 +72,7 @@ impl Migrations {
         Ok(Survey {
             inodes: wanted.len() as u64,
             intervals: numbers.intervals().len() as u64,
-            large_directories: walk.large.len() as u64,
+            large_directories: 0,
             is_partial: !walk.is_complete() || done < wanted.len(),
         })
     }

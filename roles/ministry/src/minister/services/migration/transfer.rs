@@ -6,7 +6,6 @@ use std::time::Duration;
 use metrics::Gauge;
 use ministry_namespace::{FrozenBatch, MigrationStep};
 use ministry_types::MinistryId;
-use ministry_types::format::FeatureLevel;
 use ministry_types::inode_set::InodeSet;
 use ministry_types::migration::BatchNumber;
 use ministry_types::routing::Routing;
@@ -77,7 +76,8 @@ impl Migrations {
     /// Logs a part of a batch for this ministry. Cancel safe: the source then has the batch aborted.
     pub(crate) async fn import(&self, request: ImportRequest) -> Result<(), Refusal> {
         let ImportRequest { batch, numbers, part, records, is_last, level, volumes, .. } = request;
-        self.admit_records(level).await?;
+        self.admit_records()?;
+        self.reign.reach_level(level).await?;
         self.reign.await_volumes(volumes).await?;
         if part == 0 {
             self.reign.await_thaw().await?;
@@ -87,13 +87,13 @@ impl Migrations {
         (is_stored && self.has_numbers().await?).then_some(()).ok_or_else(busy)
     }
 
-    /// Fails unless this ministry can take the records of a source with this level.
-    pub(super) async fn admit_records(&self, level: FeatureLevel) -> Result<(), Refusal> {
+    /// Fails unless this ministry can take records from another one.
+    pub(super) fn admit_records(&self) -> Result<(), Refusal> {
         // The clients of the batch would wait for the reclaim.
         if !self.reign.is_open() || self.member.context.disk.is_short() {
             return Err(busy());
         }
-        self.reign.reach_level(level).await
+        Ok(())
     }
 
     /// Returns whether files can be created here. A merge that is cancelled in its last step leaves a ministry

@@ -19,7 +19,6 @@ const FOUND_MAX: usize = 1 << 22;
 
 /// A walk through subtrees, or through all inodes of the source.
 pub(super) struct Walk {
-    entries_max: u64,
     /// Directories to list, each after a cookie.
     pending: Vec<(InodeId, u64)>,
     /// Where the scan of all inodes goes on.
@@ -28,20 +27,16 @@ pub(super) struct Walk {
     pub descends: bool,
     /// The inodes of the source.
     pub found: Vec<InodeId>,
-    /// The directories that stay because of their size.
-    pub large: Vec<InodeId>,
 }
 
 impl Walk {
     /// Without roots, it finds all inodes.
-    pub fn new(roots: &[InodeId], entries_max: u64) -> Walk {
+    pub fn new(roots: &[InodeId]) -> Walk {
         Walk {
-            entries_max,
             pending: roots.iter().map(|root| (*root, 0)).collect(),
             cursor: roots.is_empty().then_some(InodeId(0)),
             descends: true,
             found: Vec::new(),
-            large: Vec::new(),
         }
     }
 
@@ -73,7 +68,7 @@ impl Walk {
         for next in &self.pending[rest..] {
             by_owner.entry(map.ownership.owner(next.0).unwrap_or(source)).or_default().push(*next);
         }
-        let (here, entries_max) = (by_owner.remove(&source).unwrap_or_default(), self.entries_max);
+        let here = by_owner.remove(&source).unwrap_or_default();
         // The source can have inodes below the directories of any ministry of its pool.
         let pool = |id: &MinistryId| map.ministries.get(id).map(|entry| entry.pool);
         by_owner.retain(|owner, _| pool(owner) == pool(&source));
@@ -81,13 +76,10 @@ impl Walk {
         for (owner, directories) in by_owner {
             remote.push(migrations.children_at(owner, directories).await?);
         }
-        let listed = migrations
-            .reign
-            .scan(move |namespace, state| list(namespace, state, &here, entries_max));
-        let Listed { children, small, large } = listed.await?;
+        let listed = migrations.reign.scan(move |namespace, state| list(namespace, state, &here));
+        let Listed { children, begun } = listed.await?;
         let entered = self.pending.drain(rest..).map(|(directory, _)| directory).collect();
-        self.found.extend(small);
-        self.large.extend(large);
+        self.found.extend(begun);
         for Children { directories, mut files, unfinished } in [children].into_iter().chain(remote)
         {
             files.retain(|file| map.ownership.owner(*file) == Some(source));
@@ -105,27 +97,22 @@ impl Walk {
             .scan(move |namespace, state| namespace.inode_page(state, from, STEP_ENTRIES));
         let page = page.await?;
         self.cursor = page.get(STEP_ENTRIES - 1).map(|(last, _)| InodeId(last.0 + 1));
-        for (inode, entries) in page {
-            if entries > self.entries_max { &mut self.large } else { &mut self.found }.push(inode);
-        }
+        self.found.extend(page.into_iter().map(|(inode, _)| inode));
         Ok(())
     }
 }
 
 #[derive(Default)]
 struct Listed {
-    /// Without the files of large directories.
     children: Children,
     /// The directories whose listing has begun.
-    small: Vec<InodeId>,
-    large: Vec<InodeId>,
+    begun: Vec<InodeId>,
 }
 
 fn list(
     namespace: &Namespace,
     state: &dyn KvRead,
     directories: &[(InodeId, u64)],
-    entries_max: u64,
 ) -> Result<Listed, KvError> {
     let (mut listed, mut room) = (Listed::default(), STEP_ENTRIES);
     for &(directory, after) in directories {
@@ -133,10 +120,11 @@ fn list(
             listed.children.unfinished.push((directory, after));
             continue;
         }
-        let Some(count) = namespace.entry_count(state, directory)? else { continue };
-        let is_large = count > entries_max;
+        if namespace.entry_count(state, directory)?.is_none() {
+            continue;
+        }
         if after == 0 {
-            if is_large { &mut listed.large } else { &mut listed.small }.push(directory);
+            listed.begun.push(directory);
         }
         let (entries, end) = namespace.entries(state, directory, after, room)?;
         room -= entries.len();
@@ -145,7 +133,6 @@ fn list(
         for entry in entries {
             match entry.kind {
                 FileKind::Directory => listed.children.directories.push(entry.inode),
-                _ if is_large => {}
                 _ => listed.children.files.push(entry.inode),
             }
         }
@@ -175,8 +162,7 @@ impl Migrations {
         &self,
         directories: Vec<(InodeId, u64)>,
     ) -> Result<Children, Refusal> {
-        let listed =
-            self.reign.scan(move |namespace, state| list(namespace, state, &directories, u64::MAX));
+        let listed = self.reign.scan(move |namespace, state| list(namespace, state, &directories));
         Ok(listed.await?.children)
     }
 }

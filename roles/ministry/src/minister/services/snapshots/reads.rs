@@ -3,7 +3,6 @@
 use ministry_namespace::grants::{Need, Needs, Reach};
 use ministry_namespace::{Namespace, QueryRefusal};
 use ministry_types::capabilities::{Capability, DataAccess};
-use ministry_types::format::FeatureLevel;
 use ministry_types::grants::Grant;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::operations::{AccessTimes, Answer, Query};
@@ -70,7 +69,7 @@ impl Snapshots {
         }
         if let SnapshotQuery::Hold { holder, is_held, .. } = *query {
             let change = if is_held { RetentionChange::Hold } else { RetentionChange::Release };
-            return Box::pin(self.request_hold(&map, change(id, holder))).await;
+            return Box::pin(self.request_hold(change(id, holder))).await;
         }
         let reader = Reader { namespace: self.member.machine.namespace(), row, grant, sign };
         loop {
@@ -83,14 +82,7 @@ impl Snapshots {
     }
 
     /// Passes a hold on to the president, whom only nodes and operators may ask.
-    async fn request_hold(
-        &self,
-        map: &Routing,
-        change: RetentionChange,
-    ) -> Result<Answered, Refusal> {
-        if map.level < FeatureLevel::RETENTION {
-            return Ok(Err(FsError::NotSupported));
-        }
+    async fn request_hold(&self, change: RetentionChange) -> Result<Answered, Refusal> {
         let send = |admin: AdminClient, context| async move {
             admin.retention(context, Some(change)).await
         };

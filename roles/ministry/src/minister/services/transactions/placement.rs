@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use ministry_types::balance::Holder;
-use ministry_types::format::FeatureLevel;
 use ministry_types::migration::MigrationKind;
 use ministry_types::operations::Operation;
 use ministry_types::transactions::{Prepared, TransactionId};
@@ -36,9 +35,7 @@ impl Transactions {
             return Ok(false);
         };
         let is_spread = self.member.context.map.borrow().spreads.placing(parent).is_some();
-        Ok(is_spread
-            && self.reign.level()? >= FeatureLevel::ADAPTIVE_BALANCING
-            && self.would_create(request)?)
+        Ok(is_spread && self.would_create(request)?)
     }
 
     /// Returns whether a creation is new, and its name is free in a directory of this ministry.

@@ -24,19 +24,14 @@ impl Transfer<'_> {
         region: &mut Region,
     ) -> Result<Option<Alignment>, Failure> {
         let object = self.copies.object;
-        let theirs = match gap {
-            Gap::Unknown => None,
-            Gap::Recorded | Gap::Shared | Gap::Unrecorded => {
-                region.round_trips += 1;
-                self.examine(node).await?
-            }
-        };
-        let Some(theirs) = theirs else {
+        if gap == Gap::Unknown {
             self.copies.ensure_present(node)?;
             let proof = Proof::of_unknown_store(object);
             let set = |sequence| destruction::set_sequence(proof, sequence);
             return Ok(Some(mine.map_or_else(|| destruction::discard(proof), set)));
-        };
+        }
+        region.round_trips += 1;
+        let theirs = self.examine(node).await?.ok_or_else(|| Failure::left(node))?;
         let Some(mine) = mine else {
             return Ok(Some(destruction::discard(self.prove_absent(node, theirs).await?)));
         };
@@ -55,11 +50,10 @@ impl Transfer<'_> {
     /// master was behind, and has a new sequence and the member's bytes.
     pub(super) async fn step_back(&self, node: NodeId, mine: Option<u64>) -> Result<bool, Failure> {
         let mine = mine.unwrap_or(0);
-        let proof = match self.examine(node).await?.map(|theirs| theirs.sequence().unwrap_or(0)) {
-            Some(theirs) if theirs <= mine => return Ok(true),
-            Some(theirs) => sequences::prove_ahead(self.copies, node, theirs).await?,
-            None => Some(Proof::of_unknown_store(self.copies.object)),
-        };
+        // A member that has left gets no bytes, and is compared when it returns.
+        let theirs = self.examine(node).await?.and_then(|theirs| theirs.sequence());
+        let Some(theirs) = theirs.filter(|theirs| *theirs > mine) else { return Ok(true) };
+        let proof = sequences::prove_ahead(self.copies, node, theirs).await?;
         let Some(proof) = proof else { return self.undo_from(node).await.map(|()| false) };
         self.send(node, destruction::lower_sequence(proof, mine), Bytes::new()).await.map(|_| true)
     }
@@ -96,7 +90,7 @@ impl Transfer<'_> {
         proof.ok_or_else(|| Failure::Failed(format!("only node {} has its data", node.short())))
     }
 
-    /// Returns what a member has. `None`: it has left, or its release does not tell.
+    /// Returns what a member has. `None`: it has left.
     async fn examine(&self, node: NodeId) -> Result<Option<Replica>, Failure> {
         match examined(self.send(node, DataAction::Examine, Bytes::new()).await?)? {
             Some(Replica::Purged) => Err(Failure::Removed),

@@ -150,8 +150,7 @@ impl Archive {
                 return Ok(None);
             }
         };
-        let (access, (cluster, inode)) =
-            (&mut snapshots::open(&global.options()).await?, &target.identity().ancestry[0]);
+        let (access, (cluster, inode)) = (&mut global.access()?, &target.identity().ancestry[0]);
         if access.status().await?.map.cluster.to_string() != *cluster {
             return Err(Failure::text(
                 Kind::Usage,
@@ -167,7 +166,7 @@ impl Archive {
 
     /// A snapshot of this name may be the copy of an earlier one, so it counts only if nothing has changed since.
     async fn add(&self, name: &str, has_changed: bool) -> Result<(), Failure> {
-        let access = &mut snapshots::open(&self.global.options()).await?;
+        let access = &mut self.global.access()?;
         let volume = snapshots::prepare(access, &self.top).await?;
         let table = snapshots::table(access).await?;
         access.wait_long();

@@ -73,7 +73,7 @@ pub async fn findings(global: &Global, status: &Status) -> Vec<Finding> {
     }
     let (mut known, mut kept, mut removed) = (None, BTreeMap::new(), BTreeSet::new());
     let look = async {
-        let access = &mut snapshots::open(&global.options()).await?;
+        let access = &mut global.access()?;
         let table = snapshots::table(access).await?;
         known = Some((table.clone(), volumes::volumes(access).await?));
         removed =

@@ -20,7 +20,6 @@ pub type Reports = BTreeMap<NodeId, Option<ScrubReport>>;
 #[derive(Debug, Default)]
 pub struct Results {
     pub reports: Reports,
-    /// Nodes of an older release count their failures, but do not name them.
     pub findings: ScrubFindings,
 }
 
