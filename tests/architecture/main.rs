@@ -67,7 +67,7 @@ fn dependencies_point_in_one_direction() {
         ("check", &["types", "wire", "transport"]),
         ("raft", &["types", "wire", "transport", "namespace", "storage", "telemetry"]),
         (
-            "roles",
+            "roles-node",
             &[
                 "types",
                 "wire",
@@ -144,7 +144,7 @@ fn dependencies_point_in_one_direction() {
                 "transport",
                 "storage",
                 "raft",
-                "roles",
+                "roles-node",
                 "telemetry",
                 "report",
                 "check",

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use ministry_namespace::{Command, CommandReply};
-use ministry_roles::government::{Government, OrderReply, Proposal};
+use ministry_roles_node::government::{Government, OrderReply, Proposal};
 use ministry_tests::sandbox;
 use ministry_types::government::Event;
 use ministry_types::{InodeId, UncertainRegions};

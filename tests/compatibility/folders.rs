@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_raft::{Body, Committed, Fatal, RocksLog, StateMachine};
-use ministry_roles::government::GovernmentMachine;
-use ministry_roles::ministry::NamespaceMachine;
+use ministry_roles_node::government::GovernmentMachine;
+use ministry_roles_node::ministry::NamespaceMachine;
 use ministry_storage::RocksKv;
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::{Cluster, Plan, Program, sandbox, wait};

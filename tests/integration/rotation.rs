@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, UNIX_EPOCH};
 
-use ministry_roles::government::GovernmentMachine;
+use ministry_roles_node::government::GovernmentMachine;
 use ministry_storage::RocksKv;
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::{Cluster, Ended, Plan, Program, wait};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::ready;
 use std::ops::Range;
 
-use ministry_roles::cold::{
+use ministry_roles_node::cold::{
     BoxFuture, Bytes, Candidate, Holders, NoHolders, ShelfCall, ShelfError,
 };
 use ministry_storage::{Disk, MemoryDisk};
@@ -52,7 +52,8 @@ impl Holders for Disks {
     fn verify(&self, id: SegmentId, fragment: Fragment, bytes: Range<u64>) -> ShelfCall<'_, ()> {
         Box::pin(async move {
             let stored = self.get(id, fragment, bytes.clone()).await?;
-            let is_intact = ministry_roles::cold::is_intact((id, fragment.serial), &bytes, &stored);
+            let is_intact =
+                ministry_roles_node::cold::is_intact((id, fragment.serial), &bytes, &stored);
             is_intact.then_some(()).ok_or(ShelfError::Missing)
         })
     }

@@ -11,7 +11,7 @@ mod survey;
 
 use std::mem::ManuallyDrop;
 
-use ministry_roles::government::{GrantOrder, Order};
+use ministry_roles_node::government::{GrantOrder, Order};
 use ministry_types::grants::{Grant, IdMap, Squash};
 use ministry_types::volumes::VolumeId;
 use rand::seq::IndexedRandom;

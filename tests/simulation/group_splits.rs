@@ -1,6 +1,6 @@
 //! Splits placement groups. The president does that by itself only in larger clusters.
 
-use ministry_roles::government::Order;
+use ministry_roles_node::government::Order;
 use ministry_types::placement::mix;
 use ministry_types::{ObjectId, PgId};
 

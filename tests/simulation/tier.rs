@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_namespace::{GarbageRow, Namespace, SegmentRow};
-use ministry_roles::cold::{
+use ministry_roles_node::cold::{
     Entropy, Item, MemoryShelf, Pieces, Shelf, ShelfCall, ShelfError, Shelves,
 };
 use ministry_storage::fragments::fragment_path;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use ministry_raft::{FileSpool, RocksLog, SnapshotSpool, StateMachine};
-use ministry_roles::government::{Government, GovernmentMachine};
-use ministry_roles::node::Node;
+use ministry_roles_node::government::{Government, GovernmentMachine};
+use ministry_roles_node::node::Node;
 use ministry_transport::renewal::CHECK_INTERVAL;
 use ministry_transport::{Authority, Renewal, Security};
 use ministry_types::GroupId;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ministry_roles::load::{Cpu, CpuUsage};
+use ministry_roles_node::load::{Cpu, CpuUsage};
 use ministry_telemetry::cpu;
 use tokio::runtime::{Handle, RuntimeMetrics};
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ministry_raft::{FileSpool, LogError, LogSpan, RocksLog, is_contradiction};
-use ministry_roles::stored_state;
+use ministry_roles_node::stored_state;
 use ministry_storage::RocksKv;
 use ministry_types::GroupId;
 

@@ -27,7 +27,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use ministry_check::paths::{NoPath, Paths};
-use ministry_roles::node::Node;
+use ministry_roles_node::node::Node;
 use ministry_storage::chunk_store::{data_path, object_of_file};
 use ministry_types::check::{BATCH, InodeFacts, Probe, Probed};
 use ministry_types::cold::is_marked;

@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, anyhow};
-use ministry_roles::Founding;
+use ministry_roles_node::Founding;
 use ministry_storage::chunk_store::read_cluster;
 use ministry_storage::marker::MARKER_FILE;
 use ministry_storage::{FolderError, FolderLock, Marker};

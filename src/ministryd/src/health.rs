@@ -1,6 +1,6 @@
 //! The answer of the health page. Pure functions.
 
-use ministry_roles::node::NodeStatus;
+use ministry_roles_node::node::NodeStatus;
 use ministry_telemetry::http::{Health, MinistryRole};
 use ministry_types::NodeId;
 

@@ -1,7 +1,7 @@
 //! `ministryd`: one node of a Ministry cluster.
 //!
 //! It reads the settings, opens the data folder and the stores, and passes them to
-//! [`ministry_roles::Node`], which does the work.
+//! [`ministry_roles_node::Node`], which does the work.
 //!
 //! # Invariants
 //!

@@ -29,7 +29,7 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use ministry_report::findings::Detail;
 use ministry_report::node_names::NodeNames;
-use ministry_roles::node::NodeView;
+use ministry_roles_node::node::NodeView;
 use ministry_telemetry::dashboards;
 use ministry_transport::panics::contained;
 use ministry_types::NodeId;

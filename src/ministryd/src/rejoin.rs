@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use ministry_roles::node::Node;
+use ministry_roles_node::node::Node;
 use ministry_transport::join::enroll;
 use ministry_transport::{
     Dialer, JoinToken, Peers, PrivateKey, Revocations, Role, Security, Service, TcpConnector,

@@ -15,11 +15,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, anyhow};
 use metrics::gauge;
 use ministry_raft::{Fatal, FileSpool, NodeLog, RocksLog, Settings, is_contradiction};
-use ministry_roles::clock::Clock;
-use ministry_roles::load::CpuSource;
-use ministry_roles::node::StartError;
-use ministry_roles::node::{Node, Parts};
-use ministry_roles::storekeeper::Threads;
+use ministry_roles_node::clock::Clock;
+use ministry_roles_node::load::CpuSource;
+use ministry_roles_node::node::StartError;
+use ministry_roles_node::node::{Node, Parts};
+use ministry_roles_node::storekeeper::Threads;
 use ministry_storage::{ChunkStore, ChunkStoreOptions, Disk, Marker, RealDisk, RocksKv};
 use ministry_telemetry::http::{Health, HealthSource, PageServer};
 use ministry_telemetry::logging::{self, LogTarget};
@@ -264,7 +264,7 @@ async fn start(
         chunks: Arc::new(stores.chunks),
         history: Arc::new(RealDisk::new(&folder.path)),
         shelves: ministry_bucket::shelves(cluster, settings.tier_keys.clone()),
-        entropy: ministry_roles::cold::system_entropy(),
+        entropy: ministry_roles_node::cold::system_entropy(),
         threads: Threads::Blocking,
         raft: Settings::new(rand::random()),
         recovery: settings.recovery,

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ministry_raft::{Body, Committed, FileSpool, StateMachine};
-use ministry_roles::government::GovernmentMachine;
-use ministry_roles::legacy::{convert_state, install_snapshot};
-use ministry_roles::ministry::NamespaceMachine;
+use ministry_roles_node::government::GovernmentMachine;
+use ministry_roles_node::legacy::{convert_state, install_snapshot};
+use ministry_roles_node::ministry::NamespaceMachine;
 use ministry_types::kv::{Batch, Kv, KvRead, MemoryKv};
 use ministry_types::{GroupId, LogIndex, LogPosition, NodeId, Term};
 

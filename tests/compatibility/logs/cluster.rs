@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ministry_roles::government::{
+use ministry_roles_node::government::{
     Government, GrantOrder, NewMigration, Order, OrderReply, Proposal, SnapshotOrder, VolumeOrder,
 };
 use ministry_types::balance::Holder;

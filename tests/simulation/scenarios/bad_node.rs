@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ministry_client::Caching;
-use ministry_roles::government::Order;
+use ministry_roles_node::government::Order;
 use ministry_storage::MemoryDisk;
 use ministry_transport::Subject;
 use ministry_types::{Layout, NodeId, ObjectId};

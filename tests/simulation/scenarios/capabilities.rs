@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_client::{Caching, Client, FileHandle, OpenFlags};
-use ministry_roles::government::{GrantOrder, Order};
+use ministry_roles_node::government::{GrantOrder, Order};
 use ministry_transport::Subject;
 use ministry_types::grants::Grant;
 use ministry_types::operations::SetAttributes;

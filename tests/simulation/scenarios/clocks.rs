@@ -119,7 +119,7 @@ fn remove(run: &mut Run, top: InodeId, name: &'static str) -> Option<()> {
 fn until_it_leads_nothing(run: &mut Run, node: usize, error: i64) -> Option<()> {
     let is_led_by_others = |run: &Run| {
         let root = minister(run, MinistryId::ROOT);
-        let serves = |of: &ministry_roles::node::NodeStatus| {
+        let serves = |of: &ministry_roles_node::node::NodeStatus| {
             of.ministries.get(&MinistryId::ROOT).is_some_and(Option::is_some)
         };
         president(run).is_some_and(|president| president != node)

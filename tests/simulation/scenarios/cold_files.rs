@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ministry_client::{Caching, Client, FileHandle, OpenFlags};
-use ministry_roles::cold::Item;
-use ministry_roles::government::Order;
+use ministry_roles_node::cold::Item;
+use ministry_roles_node::government::Order;
 use ministry_storage::Disk;
 use ministry_storage::fragments::fragment_path;
 use ministry_types::cold::{Fragment, Stage};

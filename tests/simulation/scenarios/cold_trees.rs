@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::{Caching, Client, OpenFlags};
-use ministry_roles::government::{GrantOrder, Order};
+use ministry_roles_node::government::{GrantOrder, Order};
 use ministry_transport::Subject;
 use ministry_types::grants::{Grant, IdMap, IdRange};
 use ministry_types::limits::LEASED_INODES_MAX;

@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ministry_client::{Caching, Client, OpenFlags, RenameMode, SetAttributes};
 use ministry_namespace::announcement;
-use ministry_roles::government::{GrantOrder, Order};
+use ministry_roles_node::government::{GrantOrder, Order};
 use ministry_transport::Subject;
 use ministry_types::grants::{Grant, IdMap, IdRange, Squash};
 use ministry_types::operations::{JournalStep, Operation};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ministry_client::{Caching, NewObject, OpenFlags};
-use ministry_roles::registry;
-use ministry_roles::storekeeper::Registered;
+use ministry_roles_node::registry;
+use ministry_roles_node::storekeeper::Registered;
 use ministry_transport::Subject;
 use ministry_types::InodeId;
 use tokio::sync::{oneshot, watch};

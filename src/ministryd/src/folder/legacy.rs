@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use ministry_raft::{Fatal, FileSpool, RocksLog, SnapshotSpool};
-use ministry_roles::legacy as states;
+use ministry_roles_node::legacy as states;
 use ministry_storage::chunk_store::legacy as chunks;
 use ministry_storage::{Marker, RealDisk, RocksKv};
 use ministry_types::format::DATA_FOLDER_FORMAT_LEGACY;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ministry_roles::cold::{
+use ministry_roles_node::cold::{
     BoxFuture, Bytes, Candidate, Holders, NoHolders, PIECE_TIMEOUT, Piece, Pieces, ShelfCall,
     ShelfError, Shelves, UNIT_BLOCKS, is_intact,
 };

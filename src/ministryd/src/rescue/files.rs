@@ -12,7 +12,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
-use ministry_roles::ministry::NamespaceMachine;
+use ministry_roles_node::ministry::NamespaceMachine;
 use ministry_storage::chunk_store::{Doubts, Placeholder, SalvagedChunk, SalvagedReplica, legacy};
 use ministry_storage::{BlockTrust, SalvagedObject};
 use ministry_telemetry::progress::Progress;

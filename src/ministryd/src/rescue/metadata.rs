@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ministry_raft::{Fatal, FileSpool, RocksLog, SnapshotSpool, StateMachine};
-use ministry_roles::government::GovernmentMachine;
-use ministry_roles::ministry::NamespaceMachine;
+use ministry_roles_node::government::GovernmentMachine;
+use ministry_roles_node::ministry::NamespaceMachine;
 use ministry_storage::RocksKv;
 use ministry_types::government::ClusterMap;
 use ministry_types::inode_set::InodeSet;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ministry_namespace::{
     ColdStep, Command, CommandReply, Commit, MigrationStep, Namespace, Overlay, TransactionStep,
 };
-use ministry_roles::ministry::NamespaceMachine;
+use ministry_roles_node::ministry::NamespaceMachine;
 use ministry_types::cold::{Content, MARKED, SegmentChange, SegmentId, SegmentStep};
 use ministry_types::format::FeatureLevel;
 use ministry_types::government::ClusterMap;
@@ -159,8 +159,8 @@ fn rescue_with_owner(
         |of: &Ministry| (of.id, NamespaceMachine::open(of.id, Arc::new(of.kv.clone())).unwrap());
     let metadata = Metadata::new(Arc::new(map), ministries.map(open).into(), Vec::new());
     let target = tempfile::tempdir().unwrap();
-    let cold =
-        ColdReader::new(Arc::default(), ministry_roles::cold::no_shelves(), Vec::new()).unwrap();
+    let cold = ColdReader::new(Arc::default(), ministry_roles_node::cold::no_shelves(), Vec::new())
+        .unwrap();
     let report = write_tree(&[], &metadata, cold, target.path()).unwrap();
     (target, report.missing)
 }

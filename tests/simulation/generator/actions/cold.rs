@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ministry_client::OpenFlags;
-use ministry_roles::cold::{Item, Verdict};
-use ministry_roles::government::Order;
+use ministry_roles_node::cold::{Item, Verdict};
+use ministry_roles_node::government::Order;
 use ministry_storage::Disk;
 use ministry_storage::fragments::fragment_path;
 use ministry_types::cold::{self, Segment};
