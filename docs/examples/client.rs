@@ -1,30 +1,12 @@
 use std::error::Error;
 use std::path::Path;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use ministry_client::{
-    BootClock, Caching, Caller, Client, ClientConfig, FsError, Identity, InodeId, OpenFlags, Role,
-    Security, TcpConnector,
-};
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
+use ministry_client::{Caching, Caller, Client, FsError, InodeId, OpenFlags};
 
 /// Writes the file `/hello` and reads it back.
 pub async fn hello(credentials: &Path) -> Result<Bytes, Box<dyn Error>> {
-    let identity = Identity::load(credentials, Role::Client)?;
-    let addresses = std::fs::read_to_string(credentials.join("addresses"))?;
-    let addresses = addresses.lines().filter(|line| !line.starts_with('#'));
-    let seeds = addresses.map(str::parse).collect::<Result<Vec<_>, _>>()?;
-    let config = ClientConfig {
-        security: Arc::new(Security::tls(identity)?),
-        connector: Arc::new(TcpConnector),
-        addresses: Vec::new(),
-        rng: SmallRng::from_os_rng(),
-        clock: Arc::new(BootClock),
-        cache: Caching::Full,
-    };
-    let client = Client::connect_to(&seeds, config).await?;
+    let client = Client::from_credentials(credentials, Caching::Full).await?;
     let content = write_and_read(&client).await;
     client.shutdown().await; // Also after an error, so that nobody waits for its leases.
     Ok(content?)

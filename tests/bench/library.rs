@@ -3,18 +3,13 @@
 //! For the comparison with etcd: in both cases a program talks directly to the servers, with many
 //! callers on one connection.
 
-use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use ministry_client::{BootClock, Caching, Client, ClientConfig, NewObject, Version};
-use ministry_transport::{Identity, Role, Security, TcpConnector};
+use ministry_client::{Caching, Client, NewObject, Version};
 use ministry_types::{Caller, InodeId};
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
 
 use crate::figures::Side;
 use crate::timing::Limit;
@@ -25,25 +20,11 @@ pub struct Library {
     client: Client,
 }
 
-/// Returns the settings of a client that waits for the commit of each change.
-pub fn config(identity: &Path) -> Result<ClientConfig> {
-    let addresses = std::fs::read_to_string(identity.join("addresses"))?;
-    let addresses = addresses.lines().filter_map(|line| line.parse::<SocketAddr>().ok());
-    Ok(ClientConfig {
-        security: Arc::new(Security::tls(Identity::load(identity, Role::Client)?)?),
-        connector: Arc::new(TcpConnector),
-        addresses: addresses.collect(),
-        rng: SmallRng::from_os_rng(),
-        clock: Arc::new(BootClock),
-        cache: Caching::Read,
-    })
-}
-
 impl Library {
-    /// Connects with the credentials in a folder.
+    /// Connects with the credentials in a folder. The client waits for the commit of each change.
     pub fn connect(identity: &Path) -> Result<Library> {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let client = runtime.block_on(Client::connect(config(identity)?))?;
+        let client = runtime.block_on(Client::from_credentials(identity, Caching::Read))?;
         Ok(Library { runtime, client })
     }
 

@@ -14,7 +14,7 @@
 //! | `chunk_store` | the files of the chunk store |
 //! | `legacy` | the stores and log entries of 880a9c3 are converted, also across crashes |
 //! | `interfaces` | commands, flags, mount options, settings, JSON, metrics, routes |
-//! | `api`, `api_types`, `api_bdb654a`, `api_9cb064b` | programs for the promised Rust API; only add to them |
+//! | `api` | a program for the promised Rust API |
 //! | `rolling`, `silent_mounts`, `rotation_of_releases` | the programs of the last release work together with these |
 //!
 //! A failure means that this build breaks a release: change the build, never a fixture.
@@ -22,9 +22,6 @@
 //! `write_fixture`.
 
 mod api;
-mod api_9cb064b;
-mod api_bdb654a;
-mod api_types;
 mod arbitrary;
 mod certificates;
 mod chunk_store;

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::fs;
 use rustix::io::Errno;
 

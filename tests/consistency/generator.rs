@@ -4,7 +4,7 @@
 //! find a file. If it is wrong, one more call fails.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::fs::{FallocateFlags, OFlags, RenameFlags, XattrFlags};
 
 use crate::call::{Call, Fill, SLOTS, Step, TEAM, Time, User, Whence};

@@ -11,7 +11,7 @@ use ministry_tests::loop_disk::LoopDisk;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use ministry_types::limits::STAGED_FILE_BYTES_MAX;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::Seed;
 

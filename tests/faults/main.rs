@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use ministry_tests::Cluster;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 
 /// Maximum number of ministries to create until each node is outside of one.

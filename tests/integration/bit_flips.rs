@@ -10,7 +10,7 @@ use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, tree, wait};
 use ministry_types::GroupId;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::MINUTE;
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Program, tree};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::{MINUTE, healthy, text};
 

@@ -1,18 +1,13 @@
 //! Ten times the requests that a node accepts: all return, no process exits, memory is bounded.
 
-use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use ministry_client::{BootClock, Caching, Client, ClientConfig, NewObject};
+use ministry_client::{Caching, Client, NewObject};
 use ministry_tests::{Cluster, Plan};
-use ministry_transport::{Identity, Role, Security, TcpConnector};
 use ministry_types::limits::{CLIENT_REQUESTS_PER_NODE_MAX, SLOTS_PER_SESSION};
 use ministry_types::{Caller, FsError, InodeId};
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
@@ -39,24 +34,8 @@ fn total(cluster: &Cluster, metric: &str) -> f64 {
     (0..cluster.nodes()).map(|node| cluster.metric(node, metric)).sum()
 }
 
-fn addresses(identity: &Path) -> Vec<SocketAddr> {
-    let text = std::fs::read_to_string(identity.join("addresses")).expect("the addresses");
-    let lines = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
-    lines.map(|line| line.parse().expect("an address")).collect()
-}
-
-async fn connect(identity: &Path, seed: u64) -> Client {
-    let known = Identity::load(identity, Role::Client).expect("an identity");
-    let security = Arc::new(Security::tls(known).expect("a certificate"));
-    let config = ClientConfig {
-        security,
-        connector: Arc::new(TcpConnector),
-        addresses: addresses(identity),
-        rng: SmallRng::seed_from_u64(seed),
-        clock: Arc::new(BootClock),
-        cache: Caching::Read,
-    };
-    Client::connect(config).await.expect("a connection")
+async fn connect(identity: &Path) -> Client {
+    Client::from_credentials(identity, Caching::Read).await.expect("a connection")
 }
 
 /// Samples the memory of the nodes until `done` and returns the maximum.
@@ -102,7 +81,7 @@ async fn storm(clients: &[Client], folder: InodeId, busy: &AtomicU64) {
 /// they reach the limit of a node however fast it is.
 fn stopped_reader(identity: &Path, folder: InodeId) -> (Client, Runtime) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let client = runtime.block_on(connect(identity, CLIENTS as u64));
+    let client = runtime.block_on(connect(identity));
     // After a recall, only the second query gets a lease.
     for _ in 0..2 {
         runtime.block_on(client.getattr(&Caller::root(), folder)).expect("attributes");
@@ -124,8 +103,8 @@ pub fn provoke(cluster: &Cluster) {
 
 async fn prepare(identity: &Path) -> (Vec<Client>, InodeId) {
     let mut clients = Vec::new();
-    for seed in 0..CLIENTS {
-        clients.push(connect(identity, seed as u64).await);
+    for _ in 0..CLIENTS {
+        clients.push(connect(identity).await);
     }
     let caller = Caller::root();
     let new = NewObject::directory(0o755);

@@ -8,7 +8,7 @@ use std::path::Path;
 use ministry_tests::sizes::is_long;
 use ministry_tests::{Cluster, Program, tree};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::content::with_mapping;
 use crate::{MINUTE, errno, healthy, text};

@@ -10,7 +10,7 @@ use std::path::Path;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, tree};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::healthy;
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
 use ministry_types::{FsError, InodeId, ObjectId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

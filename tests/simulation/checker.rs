@@ -8,7 +8,7 @@ use ministry_transport::Security;
 use ministry_types::InodeId;
 use ministry_types::check::DamageKind;
 use ministry_types::government::ClusterMap;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

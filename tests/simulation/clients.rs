@@ -10,7 +10,7 @@ use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::operations::{Entry, RenameMode, XattrMode};
 use ministry_types::{Caller, FileKind, FsError, InodeId};
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -71,7 +71,7 @@ pub async fn connect_by(
             security: Arc::clone(&security),
             connector: Arc::new(link.clone()),
             addresses: (0..node_count()).map(address).collect(),
-            rng: SmallRng::seed_from_u64(rng.next_u64()),
+            rng_seed: Some(rng.next_u64()),
             clock: Arc::clone(&clock),
             cache,
         };

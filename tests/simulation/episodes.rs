@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ministry_client::Client;
 use ministry_types::operations::RenameMode;
 use ministry_types::{FileKind, FsError, InodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 

@@ -9,7 +9,7 @@ use ministry_storage::chunk_store::data_path;
 use ministry_types::{MinistryId, NodeId};
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::history::Shared;
 use crate::network::{HostId, VERY_LATE, Weather};

@@ -18,7 +18,7 @@ use ministry_client::{Client, FileHandle, NewObject, OpenFlags};
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::operations::SetAttributes;
 use ministry_types::{Attributes, FsError, InodeId, Layout, SpaceChange};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

@@ -11,7 +11,7 @@ use ministry_client::{Client, NewObject};
 use ministry_transport::Security;
 use ministry_types::pools::Replication;
 use ministry_types::{FsError, InodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

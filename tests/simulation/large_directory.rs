@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use ministry_client::{Client, NewObject, OpenFlags};
 use ministry_types::operations::RenameMode;
 use ministry_types::{FsError, InodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use crate::clients::{list_all, me};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use ministry_client::{Client, FileHandle, LockRequest, OpenFlags, WaitFor};
 use ministry_types::FsError;
 use ministry_types::locks::{LockKind, LockMode, LockOwner, LockRange};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

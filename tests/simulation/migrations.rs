@@ -12,7 +12,7 @@ use ministry_types::pools::PoolId;
 use ministry_types::routing::Routing;
 use ministry_types::{FileKind, InodeId, MinistryId};
 use ministry_wire::admin::{MigrationGoal, WantedClerks};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use tokio::time::sleep;

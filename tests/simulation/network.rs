@@ -27,7 +27,7 @@ use ministry_transport::{BoxedStream, Connector, Listener};
 use ministry_types::limits::SESSION_TIMEOUT;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::trace;

@@ -24,7 +24,7 @@ use ministry_wire::checkup::ClusterHealth;
 use ministry_wire::revival::REVIVAL_TIME_MAX;
 use ministry_wire::snapshots::SnapshotRequest;
 use ministry_wire::volumes::VolumeRequest;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tarpc::client::RpcError;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ministry_client::{Client, NewObject, OpenFlags};
 use ministry_types::operations::RenameMode;
 use ministry_types::{FsError, InodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tokio::time::sleep;

@@ -15,7 +15,7 @@ use ministry_types::pools::PoolId;
 use ministry_types::routing::Routing;
 use ministry_types::{ClientId, Epoch, Incarnation, InodeId, MinistryId, NodeId, PgId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::checker;
 use crate::clients;

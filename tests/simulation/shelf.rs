@@ -16,7 +16,7 @@ use std::time::Duration;
 use ministry_client::{Client, NewObject};
 use ministry_types::operations::RenameMode;
 use ministry_types::{FsError, InodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use tokio::time::sleep;

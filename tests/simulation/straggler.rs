@@ -19,7 +19,7 @@ use bytes::Bytes;
 use ministry_client::{Caching, Client, FileHandle, NewObject, OpenFlags};
 use ministry_types::{FsError, InodeId};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

@@ -20,7 +20,7 @@ use ministry_types::tiers::{BeatName, Bucket, Place};
 use ministry_types::{InodeId, Timestamp};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use crate::fragments::Disks;
 use crate::run::Run;

@@ -15,7 +15,7 @@ use ministry_types::operations::RenameMode;
 use ministry_types::{FsError, InodeId};
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use crate::clients::me;

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use ministry_client::{Client, NewObject, OpenFlags};
 use ministry_types::operations::{SetAttributes, SetTime};
 use ministry_types::{FsError, InodeId, Timestamp};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 //! Most seeds have only some of them. This is swarm testing (Groce and others, ISSTA 2012): one workload can keep another
 //! from reaching a state, for example by taking its leases back all the time. Such seeds also take less time.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -42,7 +42,7 @@ use ministry_types::{
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::task::JoinHandle;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ministry_client::{Client, FileHandle, OpenFlags};
 use ministry_types::limits::{YOUNG_AGE_MAX, YOUNG_FILE_BYTES_MAX};
 use ministry_types::{FsError, InodeId};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 

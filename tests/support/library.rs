@@ -1,26 +1,13 @@
 //! A client of a test's cluster in the process of the test.
 
-use std::sync::Arc;
-
-use ministry_client::{BootClock, Caching, Caller, Client, ClientConfig, InodeId, SetAttributes};
-use ministry_transport::{Identity, Role, Security, TcpConnector};
+use ministry_client::{Caching, Caller, Client, InodeId, SetAttributes};
 use rustix::process::{getegid, geteuid};
 
 use crate::Cluster;
 
 /// Connects with new credentials of this name.
 pub async fn connect(cluster: &Cluster, name: &str) -> Client {
-    let identity = Identity::load(&cluster.new_client(name), Role::Client).unwrap();
-    let addresses = (0..cluster.nodes()).map(|node| cluster.ports().node(node).parse().unwrap());
-    let config = ClientConfig {
-        security: Arc::new(Security::tls(identity).unwrap()),
-        connector: Arc::new(TcpConnector),
-        addresses: addresses.collect(),
-        rng: rand::SeedableRng::from_os_rng(),
-        clock: Arc::new(BootClock),
-        cache: Caching::Read,
-    };
-    Client::connect(config).await.unwrap()
+    Client::from_credentials(cluster.new_client(name), Caching::Read).await.unwrap()
 }
 
 /// Gives the top directory to the user who runs the test.

@@ -31,7 +31,7 @@ use ministry_wire::data::{
 };
 use ministry_wire::hello::Subject;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ministry_client::{BootClock, Caching, Caller, Client, ClientConfig};
-use ministry_transport::{Role, Security, TcpConnector};
+use ministry_client::{Caching, Caller, Client, ClientConfig};
+use ministry_transport::{Role, Security};
 use ministry_types::limits;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -47,7 +47,7 @@ pub async fn connect_with(
     let security =
         Security::tls(identity).map_err(|error| Failure::new(Kind::Credentials, error))?;
     let security = Arc::new(security);
-    let config = client_config(Arc::clone(&security), cache);
+    let config = ClientConfig::new(Arc::clone(&security), cache);
     let client = timeout(options.timeout(), Client::connect_to(&addresses, config))
         .await
         .map_err(|_| Failure::text(Kind::Unreachable, "no node of the cluster answers in time"))?
@@ -71,11 +71,4 @@ pub fn mounting_user() -> Caller {
         gid: rustix::process::getegid().as_raw(),
         groups: groups.take(limits::CALLER_GROUPS_MAX).collect(),
     }
-}
-
-/// Returns the settings of a client with the clock and the network of this machine.
-pub fn client_config(security: Arc<Security>, cache: Caching) -> ClientConfig {
-    let (connector, clock) = (Arc::new(TcpConnector), Arc::new(BootClock));
-    let rng = rand::SeedableRng::from_os_rng();
-    ClientConfig { security, connector, addresses: Vec::new(), rng, clock, cache }
 }

@@ -4,14 +4,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ministry_client::{Caching, Client, ConnectError};
+use ministry_client::{Caching, Client, ClientConfig, ConnectError};
 use ministry_transport::Security;
 use ministry_types::government::ClusterMap;
 use ministry_types::{Attributes, Caller, FsError};
 use tokio::time::timeout_at;
 
 use crate::argument::{Argument, explain};
-use crate::connection::client_config;
 use crate::{Access, Failure, Kind};
 
 /// Looks up an argument. Returns its path in the file system, its attributes and the cluster map that was used.
@@ -58,7 +57,7 @@ pub async fn as_operator<T>(
     let asking = async {
         let security = Security::tls(access.credentials.identity.clone())
             .map_err(|error| Failure::new(Kind::Credentials, error))?;
-        let config = client_config(Arc::new(security), Caching::Read);
+        let config = ClientConfig::new(Arc::new(security), Caching::Read);
         let client = Client::connect_to(&access.credentials.addresses, config)
             .await
             .map_err(|error: ConnectError| Failure::new(Kind::Unreachable, error))?;

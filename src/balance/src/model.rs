@@ -15,7 +15,7 @@ use ministry_types::load::{LOAD_INTERVAL, MinisterLoad, Permille};
 use ministry_types::pools::PoolId;
 use ministry_types::{LogIndex, MinistryId, NodeId, Timestamp};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::tree::Directories;
 use crate::cluster::WHOLE;

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use ministry_types::limits::MINISTRY_MEMBERS;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 

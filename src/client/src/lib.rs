@@ -3,11 +3,10 @@
 //! The FUSE mount uses it, and any other program can do so:
 //!
 //! ```no_run
-//! # async fn example(config: ministry_client::ClientConfig) -> Result<(), Box<dyn std::error::Error>> {
-//! use ministry_client::{Client, OpenFlags};
-//! use ministry_types::{Caller, InodeId};
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use ministry_client::{Caching, Caller, Client, InodeId, OpenFlags};
 //!
-//! let client = Client::connect(config).await?;
+//! let client = Client::from_credentials("/etc/ministry/client", Caching::Full).await?;
 //! let caller = Caller { uid: 1000, gid: 1000, groups: vec![] };
 //! let (_, file) = client
 //!     .create_and_open(&caller, InodeId::ROOT, b"hello", 0o644, OpenFlags::READ_WRITE, false)
@@ -84,6 +83,7 @@ pub use pending::journal;
 pub use storage::{data_path, file_data};
 
 pub use api::conditional::ConditionalError;
+pub use api::credentials::FromCredentialsError;
 pub use api::edit_session::{EditSession, Published};
 pub use api::ephemeral::EphemeralFile;
 pub use api::held_leases::{HeldLease, HeldLeases, LeaseCounts};

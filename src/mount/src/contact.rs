@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use ministry_admin::connection::client_config;
 use ministry_admin::credentials::Credentials;
 use ministry_admin::{Failure, Kind};
-use ministry_client::Client;
+use ministry_client::{Client, ClientConfig};
 use ministry_transport::{Dialer, Peers, Revocations, Role, Security, Service, TcpConnector};
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
@@ -32,7 +31,7 @@ impl Contact {
         let attempt = async || {
             let credentials = load().map_err(Miss::Lasting)?;
             let security = security(&credentials).map_err(Miss::Lasting)?;
-            let config = client_config(Arc::clone(&security), plan.options.caching());
+            let config = ClientConfig::new(Arc::clone(&security), plan.options.caching());
             match Client::connect_to(&credentials.addresses, config).await {
                 Ok(client) => Ok(Contact { client, credentials, security }),
                 Err(error) => {

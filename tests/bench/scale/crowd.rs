@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use futures::future::try_join_all;
-use ministry_client::Client;
+use ministry_client::{Caching, Client};
 use ministry_types::InodeId;
 use serde_json::{Value, json};
 
 use super::Scale;
 use super::callers::{mkdir, touch};
 use super::rig::{Rig, with_gains};
-use crate::library;
 
 /// Parallel calls of all clients together. They use the clients in turns.
 const CALLERS: usize = 100;
@@ -69,8 +68,8 @@ fn connect(rig: &Rig, count: usize) -> Result<Vec<(Client, InodeId)>> {
     let identities: Vec<_> =
         identities.map(|number| rig.cluster.new_client(&format!("crowd-{number}"))).collect();
     let connect = async |number: usize| {
-        let config = library::config(&identities[number / CLIENTS_PER_CERTIFICATE])?;
-        let client = Client::connect(config).await?;
+        let identity = &identities[number / CLIENTS_PER_CERTIFICATE];
+        let client = Client::from_credentials(identity, Caching::Read).await?;
         let directory = mkdir(&client, InodeId::ROOT, &number.to_string()).await?;
         Ok((client, directory))
     };

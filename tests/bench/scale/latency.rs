@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use ministry_client::Caching;
 use ministry_types::operations::RenameMode;
 use ministry_types::{Caller, InodeId, MinistryId};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use super::Scale;

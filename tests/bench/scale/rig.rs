@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
-use ministry_client::{Caching, Client, ClientConfig};
+use ministry_client::{Caching, Client};
 use ministry_tests::{Cluster, Plan};
 use ministry_types::InodeId;
 use serde_json::{Value, json};
@@ -13,7 +13,6 @@ use tokio::runtime::Runtime;
 
 use super::callers::{Callers, FILES_PER_DIRECTORY, mkdir, touch};
 use super::quotas::{Quotas, cpu_seconds};
-use crate::library;
 
 /// Number of clients, and of trees for their creates.
 pub const CLIENTS: usize = 12;
@@ -104,8 +103,7 @@ impl Rig {
     }
 
     pub fn client(&self, cache: Caching) -> Result<Client> {
-        let config = ClientConfig { cache, ..library::config(&self.identity)? };
-        Ok(self.runtime.block_on(Client::connect(config))?)
+        Ok(self.runtime.block_on(Client::from_credentials(&self.identity, cache))?)
     }
 
     /// Connects clients that wait for the commit of each change.

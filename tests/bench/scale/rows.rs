@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use ministry_client::{Client, ClientConfig, OpenFlags, RegionMode};
+use ministry_admin::credentials::Credentials;
+use ministry_client::{Caching, Client, ClientConfig, OpenFlags, RegionMode, Role, Security};
 use ministry_types::placement::mix;
 use ministry_types::{Caller, InodeId};
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use super::Scale;
 use super::callers::Callers;
 use super::distance::DistantConnector;
 use super::rig::{Rig, with_gains};
-use crate::library;
 
 const WRITERS: usize = 6;
 const ROWS: u64 = 10;
@@ -24,12 +24,15 @@ const ROW_BYTES: u64 = 1 << 20;
 pub fn run(scale: &Scale) -> Result<Vec<Value>> {
     let (rig, root, mut results) = (Rig::for_latency()?, Caller::root(), Vec::new());
     let (mut clients, mut files) = (Vec::new(), Vec::new());
+    let Credentials { identity, addresses, .. } =
+        Credentials::load(&rig.identity, Role::Client, &[]).map_err(|failure| failure.error)?;
     for writer in 0..WRITERS {
+        let security = Arc::new(Security::tls(identity.clone())?);
         let config = ClientConfig {
             connector: Arc::new(DistantConnector),
-            ..library::config(&rig.identity)?
+            ..ClientConfig::new(security, Caching::Read)
         };
-        let client = rig.runtime.block_on(Client::connect(config))?;
+        let client = rig.runtime.block_on(Client::connect_to(&addresses, config))?;
         let open = client.create_and_open(
             &root,
             InodeId::ROOT,

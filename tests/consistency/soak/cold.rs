@@ -2,7 +2,7 @@
 
 use ministry_tests::tiers::{QUICK, create_cloud, fragments};
 use ministry_tests::wait;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

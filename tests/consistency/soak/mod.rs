@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use ministry_tests::sizes::size;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::Seed;
 use footprint::Footprint;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ministry_tests::{Program, tree, wait};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::scene::{PATIENCE, Scene};

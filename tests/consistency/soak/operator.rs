@@ -37,7 +37,7 @@ pub fn spread(scene: &Scene, _: &mut SmallRng) -> bool {
 }
 
 pub fn merge(scene: &Scene, random: &mut SmallRng) -> bool {
-    let pair: Vec<u64> = ministries(scene).choose_multiple(random, 2).copied().collect();
+    let pair: Vec<u64> = ministries(scene).sample(random, 2).copied().collect();
     match pair[..] {
         [target @ FIRST, source] | [source, target] => {
             migrate(scene, &format!("merge {source} --into {target}"))

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ministry_tests::bucket::Bucket;
 use ministry_tests::{Cluster, Plan, Program, threads, wait};
 use parking_lot::{Mutex, RwLock};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ministry_tests::Program;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 

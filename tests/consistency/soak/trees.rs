@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use ministry_tests::Cluster;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::scene::{MOUNTS, Scene};

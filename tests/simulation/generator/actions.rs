@@ -16,7 +16,7 @@ pub mod snapshots;
 pub mod trash;
 pub mod volumes;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::stage::Stage;

@@ -18,7 +18,7 @@ use ministry_transport::Subject;
 use ministry_types::{Layout, NodeId, ObjectId};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clients::{WorldClock, connect_by};
 use crate::operator::{self, Operator};

@@ -12,7 +12,7 @@ use ministry_types::volumes::{LabelFailure, VolumeId};
 use ministry_types::{FsError, InodeId};
 use ministry_wire::volumes::VolumeRequest;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::programs::{

@@ -1,7 +1,7 @@
 //! How evenly file data is spread, and how much of it moves.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -12,7 +12,7 @@ use ministry_types::pools::Replication;
 use ministry_wire::admin::{MigrationGoal, MigrationRequest};
 use ministry_wire::migration::BatchStatus;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::plan::migrations::{FAILURES_MAX, decide_batch, is_paced, ready_minister, resolve};

@@ -16,14 +16,16 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use ministry_transport::data_stream::DataStreams;
 use ministry_transport::data_stream::router::DataRouter;
-use ministry_transport::{Connector, Dialer, Peers, Revocations, Security, Service, Suspects};
+use ministry_transport::{
+    Connector, Dialer, Peers, Revocations, Security, Service, Suspects, TcpConnector,
+};
 use ministry_types::government::ClusterMap;
 use ministry_types::limits::{ATTEMPT_TIMEOUT, WATCHES_PER_CLIENT_MAX};
 use ministry_types::{Address, FsError, InodeId, MapVersion};
 use ministry_wire::minister::{FsUsage, MapUpdate, MinistryClient};
 use parking_lot::Mutex;
-use rand::RngCore;
 use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -31,7 +33,7 @@ use crate::cluster::deadline::timed;
 use crate::cluster::map_cache::{MapCache, POLLERS, Poller};
 use crate::cluster::reachability;
 use crate::cluster::routing::Ministries;
-use crate::cluster::session_lease::LeaseClock;
+use crate::cluster::session_lease::{BootClock, LeaseClock};
 use crate::cluster::usage::Usage;
 use crate::files::open_files::{AccessRules, OpenTable};
 use crate::io::opener::Opener;
@@ -57,12 +59,22 @@ pub struct ClientConfig {
     pub connector: Arc<dyn Connector>,
     /// Seed nodes. One that answers is enough, because the map lists the others.
     pub addresses: Vec<SocketAddr>,
-    /// The only source of randomness: session ids, and jitter of waits.
-    pub rng: SmallRng,
+    /// Makes the client's random numbers repeatable, for a simulation. Real programs leave it `None`,
+    /// because two clients with the same seed would choose the same session ids.
+    pub rng_seed: Option<u64>,
     /// Measures the leases of sessions: [`crate::BootClock`], or a simulated clock.
     pub clock: Arc<dyn LeaseClock>,
     /// What the client keeps under leases.
     pub cache: Caching,
+}
+
+impl ClientConfig {
+    /// Returns the settings of a client that uses the network and the clock of this machine. They have no addresses, so
+    /// pass those to [`Client::connect_to`].
+    pub fn new(security: Arc<Security>, cache: Caching) -> ClientConfig {
+        let (connector, clock) = (Arc::new(TcpConnector), Arc::new(BootClock));
+        ClientConfig { security, connector, addresses: Vec::new(), rng_seed: None, clock, cache }
+    }
 }
 
 /// Parts from which the data path is built.
@@ -220,7 +232,8 @@ impl Client {
         config: ClientConfig,
         data: impl FnOnce(DataSetup) -> Arc<dyn FileData>,
     ) -> Result<Client, ConnectError> {
-        let ClientConfig { security, connector, addresses, mut rng, clock, cache } = config;
+        let ClientConfig { security, connector, addresses, rng_seed, clock, cache } = config;
+        let mut rng = rng_seed.map_or_else(rand::make_rng, SmallRng::seed_from_u64);
         seeds.extend(addresses.into_iter().map(Address::from));
         let revocations = Revocations::default();
         let dialer = Dialer::new(connector, security, revocations.clone());

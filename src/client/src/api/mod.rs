@@ -2,6 +2,7 @@
 
 pub mod client;
 pub(crate) mod conditional;
+pub(crate) mod credentials;
 mod data_cache;
 pub(crate) mod edit_session;
 pub(crate) mod ephemeral;

@@ -29,7 +29,7 @@ use ministry_wire::minister::{MapUpdate, MinistryClient};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::{Notify, watch};
 
 use crate::cluster::retry::Backoff;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ministry_types::{FsError, MapVersion};
 use ministry_wire::minister::ReignId;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// Outcome of one attempt.

@@ -30,7 +30,7 @@ use ministry_types::{
 use ministry_wire::minister::{ChangeReply, ChangeRequest, MinistryClient, Refusal};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 use tarpc::client::RpcError;
 use tarpc::context::Context;
 use tokio::time::timeout;

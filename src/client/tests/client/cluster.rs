@@ -30,8 +30,6 @@ use ministry_types::{
 };
 use ministry_wire::minister::{Ministry, RECLAIMED_WRITES};
 use parking_lot::Mutex;
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -503,7 +501,7 @@ impl Cluster {
             security: Arc::new(Security::plain_for_simulation(identity)),
             connector: Arc::new(self.inner.network.clone()),
             addresses: vec![address(9), address(2)],
-            rng: SmallRng::seed_from_u64(number),
+            rng_seed: Some(number),
             clock: self.inner.machines.clone(),
             cache,
         };

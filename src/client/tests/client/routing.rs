@@ -6,8 +6,6 @@ use ministry_client::{BootClock, Caching, Client, ClientConfig, ConnectError, Ne
 use ministry_transport::{PeerIdentity, Security, Subject};
 use ministry_types::format::FeatureLevel;
 use ministry_types::{ClientId, ClusterId, FsError, InodeId, MinistryId};
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
 use crate::cluster::{Call, Cluster, Fault, node, root};
@@ -116,7 +114,7 @@ async fn a_client_that_reaches_nobody_says_whom_it_asked() {
         security: Security::plain_for_simulation(identity).into(),
         connector: std::sync::Arc::new(Network::default()),
         addresses,
-        rng: SmallRng::seed_from_u64(1),
+        rng_seed: Some(1),
         clock: std::sync::Arc::new(BootClock),
         cache: Caching::Read,
     };

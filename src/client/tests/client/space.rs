@@ -133,7 +133,7 @@ async fn a_copy_on_slow_storage_returns_a_prefix_instead_of_timing_out() {
 /// Random operations on two files by two clients, compared with plain arrays of bytes.
 #[tokio::test(start_paused = true)]
 async fn two_clients_in_turn_see_what_local_files_would_show() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     for seed in 0..25 {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
         let cluster = Cluster::start();

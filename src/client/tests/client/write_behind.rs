@@ -8,7 +8,7 @@ use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::operations::{RenameMode, SetAttributes, XattrMode};
 use ministry_types::{FsError, InodeId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::{Cluster, Fault, root};
 

@@ -308,7 +308,7 @@ async fn writes_at_the_same_time_outlive_a_cut_by_another_client() {
 /// return.
 #[tokio::test(start_paused = true)]
 async fn writes_at_the_same_time_leave_what_they_would_leave_one_after_the_other() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     for seed in 0..20 {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
         let cluster = Cluster::start();
@@ -388,7 +388,7 @@ async fn a_small_file_that_is_made_large_without_a_write_moves_out() {
 /// Random operations on one file by two clients, compared with a plain array of bytes.
 #[tokio::test(start_paused = true)]
 async fn two_clients_in_turn_see_what_one_file_would_show() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     for seed in 0..30 {
         let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
         let cluster = Cluster::start();

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ministry_admin::connection::client_config;
 use ministry_admin::credentials::Credentials;
 use ministry_admin::{Access, Failure, Kind, Options, quotas, volumes};
 use ministry_client::{
-    Address, Caching, Caller, Client, FileKind, FsError, InodeId, NewObject, Role, Security,
+    Address, Caching, Caller, Client, ClientConfig, FileKind, FsError, InodeId, NewObject, Role,
+    Security,
 };
 use tokio::sync::{Semaphore, oneshot};
 use tonic::{Code, Status};
@@ -77,7 +77,7 @@ impl Cluster {
         work: impl FnOnce(Tree) -> BoxFuture<'a, Result<T, Status>>,
     ) -> Result<T, Status> {
         let (security, addresses) = self.credentials().map_err(internal)?;
-        let config = client_config(Arc::new(security), Caching::None);
+        let config = ClientConfig::new(Arc::new(security), Caching::None);
         let client =
             tokio::time::timeout(CONNECT_TIMEOUT, Client::connect_to(&addresses, config).boxed())
                 .await

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// `SEED:ONE_IN:MILLIS` delays one in so many requests, by at most so long.
 const VARIABLE: &str = "MINISTRY_TEST_DELAYS";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::text::bytes;
 use ministry_telemetry::dashboards::Unit;
 
@@ -57,7 +57,7 @@ pub fn peak(line: &Line) -> f64 {
 }
 
 /// Draws lines from 0 to their highest value, with a caption below.
-pub fn svg(width: f64, unit: Unit, lines: &[Line], caption: &str) -> Markup {
+pub fn svg(width: f64, unit: Unit, lines: &[Line], caption: &str) -> Html {
     let (most, bottom) = (lines.iter().map(peak).fold(0.0, f64::max), TEXT + HEIGHT);
     html! {
         svg xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (width) " " (bottom + TEXT) }
@@ -79,7 +79,7 @@ pub fn svg(width: f64, unit: Unit, lines: &[Line], caption: &str) -> Markup {
 }
 
 /// Draws the lines with the highest values, as many as there are colours, and their newest values.
-pub fn with_legend(unit: Unit, mut lines: Vec<(String, Line)>) -> Markup {
+pub fn with_legend(unit: Unit, mut lines: Vec<(String, Line)>) -> Html {
     lines.sort_by(|one, other| peak(&other.1).total_cmp(&peak(&one.1)));
     let hidden = lines.len().saturating_sub(COLOURS.len());
     lines.truncate(COLOURS.len());
@@ -102,7 +102,7 @@ pub fn with_legend(unit: Unit, mut lines: Vec<(String, Line)>) -> Markup {
 }
 
 /// Shows only the newest values.
-pub fn numbers(unit: Unit, lines: &[(String, Line)]) -> Markup {
+pub fn numbers(unit: Unit, lines: &[(String, Line)]) -> Html {
     html! {
         div .numbers { @for (legend, line) in lines { span { b { (text(unit, line[POINTS - 1])) } (legend) } } }
     }
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn equal_lines_take_turns() {
-        let image = svg(WIDTH, Unit::Count, &[[1.0; POINTS]; 3], "").0;
+        let image = svg(WIDTH, Unit::Count, &[[1.0; POINTS]; 3], "").into_string();
         for offset in [6, 12] {
             let dashes = format!(r#"stroke-dasharray="6 12" stroke-dashoffset="{offset}""#);
             assert!(image.contains(&dashes), "{image}");

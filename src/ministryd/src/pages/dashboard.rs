@@ -1,6 +1,6 @@
 //! The dashboards without Grafana: `http://NODE/dashboards/NAME`.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::node_names::NodeNames;
 use ministry_telemetry::dashboards::{Dashboard, Panel};
 
@@ -25,17 +25,17 @@ pub fn page(
                 @else { a href={ "/dashboards/" (dashboard.id) "/" (other) } { (names.of(other)) } }
             } }
         }
-        @match panels.collect::<anyhow::Result<Vec<Markup>>>() {
+        @match panels.collect::<anyhow::Result<Vec<Html>>>() {
             Ok(panels) => div .panels { @for panel in panels { (panel) } },
             Err(error) => p .finding .act {
                 (format!("{error:#}. Start it, or correct the setting 'prometheus' of this node."))
             },
         }
     };
-    frame(&dashboard.title, true, &content)
+    frame(&dashboard.title, true, content)
 }
 
-fn panel(panel: &Panel, lines: Vec<(String, Line)>) -> Markup {
+fn panel(panel: &Panel, lines: Vec<(String, Line)>) -> Html {
     html! {
         section {
             h2 { (panel.title) }
@@ -51,7 +51,7 @@ fn panel(panel: &Panel, lines: Vec<(String, Line)>) -> Markup {
 }
 
 /// Shows what stands between backticks as code.
-fn with_code(text: &str) -> Markup {
+fn with_code(text: &str) -> Html {
     html! { @for (number, part) in text.split('`').enumerate() {
         @if number % 2 == 0 { (part) } @else { code { (part) } }
     } }
@@ -67,13 +67,13 @@ mod tests {
     fn single_values_are_numbers_and_no_panel_shows_backticks() {
         let mut panels = dashboards::all().iter().flat_map(|dashboard| &dashboard.panel);
         for one in panels.clone() {
-            assert!(!panel(one, Vec::new()).0.contains('`'), "{}", one.title);
+            assert!(!panel(one, Vec::new()).into_string().contains('`'), "{}", one.title);
         }
         let nodes = panels.find(|one| one.title == "Nodes that answer").unwrap();
         for (newest, wanted) in [(2.0, "<b>2</b>up"), (f64::NAN, "<b>-</b>up")] {
             let mut line = [3.0; chart::POINTS];
             line[chart::POINTS - 1] = newest;
-            let shown = panel(nodes, vec![("up".into(), line)]).0;
+            let shown = panel(nodes, vec![("up".into(), line)]).into_string();
             assert!(shown.contains(wanted) && !shown.contains("<svg"), "{shown}");
         }
     }

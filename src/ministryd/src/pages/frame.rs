@@ -1,6 +1,6 @@
 //! What all pages share: the frame around their content, and the elements of their tables.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use ministry_telemetry::dashboards;
 use ministry_types::Timestamp;
 use ministry_types::text::printable;
@@ -23,7 +23,7 @@ const NAME_CHARACTERS_MAX: usize = 80;
 /// A page without its frame.
 pub struct Page {
     pub title: &'static str,
-    pub content: Markup,
+    pub content: Html,
 }
 
 impl Page {
@@ -37,8 +37,8 @@ impl Page {
         Page { title, content }
     }
 
-    pub fn framed(&self, has_dashboards: bool) -> String {
-        frame(self.title, has_dashboards, &self.content)
+    pub fn framed(self, has_dashboards: bool) -> String {
+        frame(self.title, has_dashboards, self.content)
     }
 }
 
@@ -57,7 +57,7 @@ pub fn clock_time(time: Timestamp) -> String {
 }
 
 /// Draws a table of the first [`ROWS_MAX`] rows. `cells` draws one.
-pub fn table<T>(headings: &[&str], rows: &[T], cells: impl Fn(&T) -> Markup) -> Markup {
+pub fn table<T>(headings: &[&str], rows: &[T], cells: impl Fn(&T) -> Html) -> Html {
     html! {
         div .table { table {
             tr { @for heading in headings { th { (heading) } } }
@@ -68,13 +68,13 @@ pub fn table<T>(headings: &[&str], rows: &[T], cells: impl Fn(&T) -> Markup) -> 
 }
 
 /// Draws how much of something is used. It changes its colour at nine tenths.
-pub fn gauge(used: u64, total: u64) -> Markup {
+pub fn gauge(used: u64, total: u64) -> Html {
     let part = (used as f64 / total.max(1) as f64).min(1.0);
     html! { meter value=(format!("{part:.2}")) high="0.9" {} " " }
 }
 
 /// Creates a page.
-pub fn frame(title: &str, has_dashboards: bool, content: &Markup) -> String {
+pub fn frame(title: &str, has_dashboards: bool, content: Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -83,7 +83,7 @@ pub fn frame(title: &str, has_dashboards: bool, content: &Markup) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="refresh" content=(REFRESH_SECONDS);
                 title { (title) }
-                style { (PreEscaped(include_str!("style.css"))) }
+                style { (Html::from_already_escaped_const(include_str!("style.css"))) }
             }
             body {
                 nav {
@@ -95,7 +95,7 @@ pub fn frame(title: &str, has_dashboards: bool, content: &Markup) -> String {
                 }
                 h1 { (title) }
                 // The markup has no control characters of its own.
-                (PreEscaped(printable(&content.0)))
+                (Html::from_already_escaped(printable(&content.into_string())))
             }
         }
     };

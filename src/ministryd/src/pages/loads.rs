@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::node_names::NodeNames;
 use ministry_report::schema::MinistryOut;
 use ministry_report::{load, status};
@@ -130,7 +130,7 @@ impl LoadHistory {
     }
 
     /// Draws the graphs.
-    pub fn graphs(&self) -> Markup {
+    pub fn graphs(&self) -> Html {
         html! {
             div .panels { @for (number, graph) in GRAPHS.iter().enumerate() {
                 section { h3 { (graph.title) } (chart::with_legend(graph.unit, self.lines(number))) }

@@ -1,6 +1,6 @@
 //! The nodes with their disks and roles. Pure functions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::schema::{NodeOut, RoleOut};
 use ministry_report::status;
 use ministry_report::text::{bytes, counted, percent, short};
@@ -22,7 +22,7 @@ fn all(facts: &Facts) -> Vec<NodeOut> {
 }
 
 /// Draws the table of the first page.
-pub fn summary(facts: &Facts) -> Markup {
+pub fn summary(facts: &Facts) -> Html {
     let (nodes, roles) = (all(facts), status::roles(&facts.cluster));
     let cells =
         |node: &NodeOut| html! { (first_cells(facts, node)) td .node { (does(node, &roles)) } };
@@ -61,7 +61,7 @@ pub fn host(facts: &Facts, node: &NodeOut) -> String {
     clipped(known.unwrap_or(&node.address))
 }
 
-fn first_cells(facts: &Facts, node: &NodeOut) -> Markup {
+fn first_cells(facts: &Facts, node: &NodeOut) -> Html {
     let host = host(facts, node);
     html! {
         td .node { (host) @if host != node.address { br; small { (node.address) } } }
@@ -78,7 +78,7 @@ fn page_of(node: &NodeOut) -> Option<String> {
     node.metrics_address.as_ref().map(|address| format!("http://{address}/"))
 }
 
-fn link(node: &NodeOut) -> Markup {
+fn link(node: &NodeOut) -> Html {
     html! {
         @match page_of(node) {
             Some(page) => a href=(page) { code { (short(&node.node)) } },
@@ -104,7 +104,7 @@ fn does(node: &NodeOut, roles: &[RoleOut]) -> String {
     Vec::from_iter(words.into_iter().flatten()).join(", ")
 }
 
-fn graphs(facts: &Facts, node: &NodeOut) -> Markup {
+fn graphs(facts: &Facts, node: &NodeOut) -> Html {
     let source =
         if node.node == facts.me.to_string() { Some("/".to_owned()) } else { page_of(node) };
     html! {

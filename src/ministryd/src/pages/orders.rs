@@ -1,6 +1,6 @@
 //! The history of the cluster. Pure functions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_types::government::Event;
 
 use super::facts::Facts;
@@ -23,7 +23,7 @@ pub fn page(facts: &Facts, orders: &[Event]) -> Page {
 }
 
 /// Lists orders, the newest first.
-pub fn list(orders: &[Event]) -> Markup {
+pub fn list(orders: &[Event]) -> Html {
     let start = |text: &str| String::from_iter(text.chars().take(TEXT_MAX));
     html! {
         @for order in orders.iter().rev() {

@@ -1,6 +1,6 @@
 //! The first page: what programs notice, what needs a person, and the ministries with their load. Pure functions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::findings::{Detail, Finding, Urgency, findings, of_health, of_inventory};
 use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{ContentsOut, TierOut};
@@ -76,7 +76,7 @@ pub fn page(facts: &Facts, newest: &[Event], loads: &LoadHistory, detail: Detail
 }
 
 /// The name of a bucket is left out, because the page needs no login.
-fn tiers(inventory: &Inventory) -> Markup {
+fn tiers(inventory: &Inventory) -> Html {
     let rows = ministry_report::tiers::all(&inventory.cold);
     let cells = |of: &TierOut| {
         html! {
@@ -93,7 +93,7 @@ fn tiers(inventory: &Inventory) -> Markup {
     } }
 }
 
-fn finding_box(finding: &Finding) -> Markup {
+fn finding_box(finding: &Finding) -> Html {
     html! {
         div .finding .(finding.urgency.word()) {
             strong { (finding.text) }

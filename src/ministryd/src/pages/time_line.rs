@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::status;
 use ministry_report::text::short;
 use ministry_types::Timestamp;
@@ -66,7 +66,7 @@ fn parts(
 }
 
 /// Draws the lines.
-pub fn section(facts: &Facts, orders: &[Event]) -> Markup {
+pub fn section(facts: &Facts, orders: &[Event]) -> Html {
     let Some(first) = orders.first() else { return html! { p { "The history is empty." } } };
     let to = facts.inventory.time;
     let from = first.time.max(Timestamp(to.0.saturating_sub(SPAN_MAX)));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::node_names::NodeNames;
 use ministry_report::schema::{MigrationOut, MinistryOut};
 use ministry_report::text::percent;
@@ -41,11 +41,7 @@ fn state(ministry: &MinistryOut) -> String {
 }
 
 /// Draws the tree and the migrations.
-pub fn section(
-    ministries: &[MinistryOut],
-    migrations: &[MigrationOut],
-    names: &NodeNames,
-) -> Markup {
+pub fn section(ministries: &[MinistryOut], migrations: &[MigrationOut], names: &NodeNames) -> Html {
     html! {
         h2 { "Ministries" }
         div .table { table {

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use ministry_report::findings::is_near_quota;
 use ministry_report::text::{ago, bytes};
 use ministry_types::units::time_text;
@@ -50,7 +50,7 @@ pub fn page(inventory: &Inventory) -> Page {
     Page { title: "Volumes", content }
 }
 
-fn share(used: Option<u64>, limit: Option<u64>, text: fn(u64) -> String) -> Markup {
+fn share(used: Option<u64>, limit: Option<u64>, text: fn(u64) -> String) -> Html {
     html! {
         @if let Some((used, limit)) = used.zip(limit) { (gauge(used, limit)) }
         (used.map_or("-".to_owned(), text))

@@ -9,7 +9,7 @@ use ministry_types::operations::SetAttributes;
 use ministry_types::{Attributes, FsError, InodeId, SpaceChange};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use crate::clients::me;
 use crate::right_copies::RightCopies;

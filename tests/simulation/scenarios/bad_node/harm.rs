@@ -3,7 +3,7 @@
 use ministry_storage::chunk_store::data_path;
 use ministry_storage::{Disk, MemoryDisk};
 use ministry_types::ObjectId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// The checksums follow a block with the header.

@@ -4,7 +4,7 @@ use ministry_client::{Client, OpenFlags, Snapshot};
 use ministry_types::operations::SetAttributes;
 use ministry_types::{FsError, ObjectId};
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use crate::clients::me;
 use crate::right_copies::RightCopies;

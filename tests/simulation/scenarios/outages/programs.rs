@@ -5,7 +5,7 @@ use std::time::Duration;
 use ministry_client::{Client, FileHandle, OpenFlags, RenameMode};
 use ministry_types::{FsError, InodeId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::ledger::{Act, Ledger, PAGE, PAGES, RECORD, Who, draft_name, object_name};

@@ -7,7 +7,7 @@ use ministry_transport::data_stream::router::{DataFailure, DataQuestion};
 use ministry_types::shadows::{NOTICE_SIZE, Shadow};
 use ministry_wire::data::{DataAction, DataOutcome, SnapshotAction};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

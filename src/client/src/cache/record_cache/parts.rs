@@ -124,7 +124,7 @@ mod tests {
 
     use ministry_types::record_range::RangeBuilder;
     use rand::rngs::SmallRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use ministry_types::operations::{Outcome, RenameMode, SetAttributes, WriteAt, Xa
 use ministry_types::{ClientId, Epoch, FileKind, NodeId, SessionId, Timestamp};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use ministry_types::{Caller, FileKind, Layout, SessionId};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::files::open_files::{OpenFlags, OpenTable};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ministry_types::FileKind;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rustix::io::Errno;
 
 use super::world::{CLUSTER, Disk, World};
