@@ -3,6 +3,7 @@
 //! Each history is checked twice. As recorded, it must be linearizable. With one answer changed to
 //! an impossible one, the checker must reject it.
 
+use std::mem::DropGuard;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -437,15 +438,6 @@ fn appends_of_two_mounts_to_large_files_are_once_whole_and_in_order() {
     append_in_rounds("appends_of_two_mounts_to_large_files_are_once_whole_and_in_order", LARGE);
 }
 
-/// Stops all workers when dropped.
-struct StopAll<'a>(&'a [Signs]);
-
-impl Drop for StopAll<'_> {
-    fn drop(&mut self) {
-        self.0.iter().for_each(Signs::stop);
-    }
-}
-
 /// The histories recorded during faults.
 struct Everything {
     names: Recorded<NamesCall, NamesAnswer>,
@@ -534,7 +526,7 @@ fn histories_of_three_mounts_are_linearizable_although_nodes_and_mounts_fail() {
     let signs: Vec<Signs> = (0..6).map(|_| Signs::new(clock, MOUNTS * WORKERS)).collect();
     let everything = std::thread::scope(|scope| {
         // Also if this thread panics; otherwise the workers would never stop.
-        let _stopping = StopAll(&signs);
+        let _stopping = DropGuard::new(&signs, |signs| signs.iter().for_each(Signs::stop));
         let recording = scope.spawn(|| record_everything(&mounts, seed.number, &signs));
         let nothing = vec![vec![0; MOUNTS * WORKERS]; signs.len()];
         wait_until_all_go_on(&signs, &nothing, Instant::now());
@@ -563,7 +555,7 @@ fn histories_are_linearizable_while_their_directories_migrate() {
     let signs: Vec<Signs> = (0..6).map(|_| Signs::new(clock, 2 * WORKERS)).collect();
     let migrator = Migrator::start(&cluster, &["work"], 8);
     let everything = std::thread::scope(|scope| {
-        let _stopping = StopAll(&signs);
+        let _stopping = DropGuard::new(&signs, |signs| signs.iter().for_each(Signs::stop));
         let recording = scope.spawn(|| record_everything(&mounts, seed.number, &signs));
         migrator.wait();
         let before: Vec<Vec<u64>> = signs.iter().map(Signs::calls).collect();

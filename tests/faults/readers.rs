@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::mem::DropGuard;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -28,15 +29,6 @@ fn content(block: usize, version: u32) -> Vec<u8> {
 pub struct Files {
     mounts: [PathBuf; 2],
     versions: Vec<Vec<AtomicU32>>,
-}
-
-/// Ends the threads, also after a panic.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 impl Files {
@@ -67,7 +59,8 @@ impl Files {
                     threads.push((name, reader));
                 }
             }
-            let stop = Stop(stops);
+            // Ends the threads, also after a panic.
+            let stop = DropGuard::new(stops, |stops| stops.store(true, Ordering::Relaxed));
             during();
             drop(stop);
             threads.into_iter().map(|(name, thread)| (name, thread.join().unwrap())).collect()

@@ -1,5 +1,6 @@
 //! Programs work on while ministers and masters are killed.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -18,15 +19,6 @@ const SCRIPTS: [&str; 4] = [
     "fio --name=fio --size=2m --rw=randwrite --bsrange=4k-64k --verify=crc32c --verify_fatal=1",
 ];
 
-/// Ends the programs when it is dropped, also after a panic.
-struct Ending<'a>(&'a AtomicBool);
-
-impl Drop for Ending<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn git_make_fsx_fio_and_pgbench_see_no_error_in_failovers() {
     let mut cluster = Cluster::start();
@@ -40,7 +32,8 @@ fn git_make_fsx_fio_and_pgbench_see_no_error_in_failovers() {
     });
     let has_ended = &AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let _ending = Ending(has_ended);
+        // Ends the programs, also after a panic.
+        let _ending = DropGuard::new(has_ended, |ended| ended.store(true, Ordering::Relaxed));
         for program in scripts.into_iter().chain([postgres::pgbench(&server, 3)]) {
             scope.spawn(move || {
                 while !has_ended.load(Ordering::Relaxed) {

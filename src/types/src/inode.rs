@@ -1,6 +1,7 @@
 //! Attributes of a file-system object.
 
 use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -28,8 +29,8 @@ impl Timestamp {
     }
 
     /// Returns the time that has passed since an earlier moment, or zero.
-    pub fn since(self, earlier: Timestamp) -> std::time::Duration {
-        std::time::Duration::from_nanos(self.0.saturating_sub(earlier.0).max(0) as u64)
+    pub fn since(self, earlier: Timestamp) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0).max(0) as u64)
     }
 
     /// Returns the nanoseconds within the second.
@@ -41,6 +42,13 @@ impl Timestamp {
     /// record's last one, so that readers who compare times see every change.
     pub fn advance(self, command: Timestamp) -> Timestamp {
         command.max(Timestamp(self.0.saturating_add(1)))
+    }
+}
+
+impl From<Timestamp> for SystemTime {
+    fn from(time: Timestamp) -> SystemTime {
+        let distance = Duration::from_nanos(time.0.unsigned_abs());
+        if time.0 >= 0 { UNIX_EPOCH + distance } else { UNIX_EPOCH - distance }
     }
 }
 

@@ -5,6 +5,7 @@ mod home;
 mod pieces;
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 
 use futures::future::BoxFuture;
 use ministry_types::{Caller, FsError, InodeId};
@@ -14,30 +15,10 @@ use self::folder::{Batch, Saver};
 use self::home::Home;
 use super::client::Client;
 use crate::cluster::pauses::{abandoned, check_awaited, with_patience};
-use crate::pending::unsent::{Folder, Unsent, UnsentChanges};
+use crate::pending::unsent::{Folder, Unsent};
 
 /// Returns the supplementary groups of a user with a group.
 pub type GroupsOf = Box<dyn Fn(u32, u32) -> BoxFuture<'static, Vec<u32>> + Send + Sync>;
-
-/// Changes are kept for saving until this is dropped.
-struct Saving<'a> {
-    queue: &'a UnsentChanges,
-    /// What is taken from the queue and not saved yet, by user.
-    batches: BTreeMap<u32, Batch>,
-}
-
-impl Drop for Saving<'_> {
-    fn drop(&mut self) {
-        self.queue.switch(false);
-        for (uid, batch) in &self.batches {
-            tracing::error!(
-                uid,
-                count = batch.changes.len(),
-                "unsent changes are not saved, and are lost"
-            );
-        }
-    }
-}
 
 fn count_changes(result: &'static str, count: usize) {
     metrics::counter!("ministry_client_unsent_changes_total", "result" => result)
@@ -87,9 +68,16 @@ impl Client {
         self.core.sessions.pending.unsent.switch(true);
         Box::pin(with_patience(true, async move {
             let queue = &self.core.sessions.pending.unsent;
-            let mut saving = Saving { queue, batches: BTreeMap::new() };
+            // What is taken from the queue and not saved yet, by user.
+            let mut taken = DropGuard::new(BTreeMap::<u32, Batch>::new(), |lost| {
+                queue.switch(false);
+                for (uid, batch) in lost {
+                    let count = batch.changes.len();
+                    tracing::error!(uid, count, "unsent changes are not saved, and are lost");
+                }
+            });
             loop {
-                let batches = &mut saving.batches;
+                let batches = &mut *taken;
                 queue.save_next(|new| self.save_all(top, &groups_of, batches, new)).await;
             }
         }))

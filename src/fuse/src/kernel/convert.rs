@@ -47,11 +47,6 @@ pub(crate) fn file_type(kind: FileKind) -> FileType {
     }
 }
 
-pub(crate) fn system_time(time: Timestamp) -> SystemTime {
-    let distance = Duration::from_nanos(time.0.unsigned_abs());
-    if time.0 >= 0 { UNIX_EPOCH + distance } else { UNIX_EPOCH - distance }
-}
-
 /// Converts a time that a program sets. Saturates.
 pub(crate) fn timestamp(time: SystemTime) -> Timestamp {
     let nanoseconds = |distance: Duration| i64::try_from(distance.as_nanos());
@@ -74,10 +69,10 @@ pub(crate) fn file_attributes(attributes: &Attributes) -> FileAttr {
         ino: inode_number(attributes.inode),
         size: attributes.size,
         blocks: attributes.allocated_bytes.div_ceil(512),
-        atime: system_time(attributes.atime),
-        mtime: system_time(attributes.mtime),
-        ctime: system_time(attributes.ctime),
-        crtime: system_time(attributes.btime),
+        atime: attributes.atime.into(),
+        mtime: attributes.mtime.into(),
+        ctime: attributes.ctime.into(),
+        crtime: attributes.btime.into(),
         kind: file_type(attributes.kind),
         perm: (attributes.permissions & PERMISSION_BITS) as u16,
         nlink: attributes.links,

@@ -20,10 +20,8 @@ use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, LISTING_ENTRIES_MAX};
 use ministry_types::operations::{AccessTimes, Answer, Entry, Query};
 use ministry_types::shadows::Shadow;
 use ministry_types::text::{PathText, printable};
-use ministry_types::{
-    Attributes, Caller, ChunkNumber, FileKind, InodeId, Layout, Timestamp, TruncateMark,
-};
-use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags};
+use ministry_types::{Attributes, Caller, ChunkNumber, FileKind, InodeId, Layout, TruncateMark};
+use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 
 use super::cold::{ColdReader, overlay};
 use super::metadata::Metadata;
@@ -406,15 +404,10 @@ impl Writer<'_> {
                 failures.push(format!("mode: {error}"));
             }
         }
-        let time = |time: Timestamp| Timespec {
-            tv_sec: time.seconds(),
-            tv_nsec: time.nanoseconds().into(),
-        };
-        let times = Timestamps {
-            last_access: time(attributes.atime),
-            last_modification: time(attributes.mtime),
-        };
-        if let Err(error) = rustix::fs::utimensat(CWD, &target, &times, AtFlags::SYMLINK_NOFOLLOW) {
+        let times = fs::FileTimes::new()
+            .set_accessed(attributes.atime.into())
+            .set_modified(attributes.mtime.into());
+        if let Err(error) = fs::set_times_nofollow(&target, times) {
             failures.push(format!("times: {error}"));
         }
         if !failures.is_empty() {

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::mem::DropGuard;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -104,14 +105,20 @@ impl Connection {
         let is_change = request.action.is_change();
         let (sender, answer) = oneshot::channel();
         request.id = self.waiting.enter(sender)?;
-        let mut guard =
-            InFlight { waiting: &self.waiting, id: request.id, is_change, answered: false };
+        let give_up = DropGuard::new(request.id, |id| {
+            self.waiting.state.lock().requests.remove(&id);
+            if is_change {
+                // The change may still take effect. A new generation prevents that this happens after a
+                // later request.
+                self.waiting.fail("the caller of a change gave up");
+            }
+        });
         if self.queue.try_send((request, payload)).is_err() {
             // The writing task has ended, or the peer does not read. The connection is of no use.
             self.waiting.fail("it accepts no more requests");
         }
         let result = answer.await;
-        guard.answered = true;
+        DropGuard::dismiss(give_up);
         result.unwrap_or_else(|_| Err(self.waiting.broken("it was closed")))
     }
 }
@@ -120,28 +127,6 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.waiting.fail("it was closed");
         self.tasks.iter().for_each(JoinHandle::abort);
-    }
-}
-
-/// A request that waits for its reply.
-struct InFlight<'a> {
-    waiting: &'a Waiting,
-    id: u64,
-    is_change: bool,
-    answered: bool,
-}
-
-impl Drop for InFlight<'_> {
-    fn drop(&mut self) {
-        if self.answered {
-            return;
-        }
-        self.waiting.state.lock().requests.remove(&self.id);
-        if self.is_change {
-            // The change may still take effect. A new generation prevents that this happens after a
-            // later request.
-            self.waiting.fail("the caller of a change gave up");
-        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of calls over persistent connections: payloads, limits, timeouts, lost servers.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -28,14 +29,6 @@ struct EchoService {
     running: Arc<AtomicUsize>,
 }
 
-struct Counted(Arc<AtomicUsize>);
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
 impl Echo for EchoService {
     async fn echo(self, _: Context, payload: Bytes) -> Bytes {
         payload
@@ -43,7 +36,9 @@ impl Echo for EchoService {
 
     async fn never(self, _: Context) {
         self.running.fetch_add(1, Ordering::SeqCst);
-        let _counted = Counted(self.running);
+        let _counted = DropGuard::new(self.running, |running| {
+            running.fetch_sub(1, Ordering::SeqCst);
+        });
         std::future::pending::<()>().await;
     }
 

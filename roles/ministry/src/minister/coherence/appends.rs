@@ -5,6 +5,7 @@
 //! client then writes again, behind that append in time.
 
 use std::collections::BTreeSet;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::admission::Admission;
 use super::contention::Contention;
 use super::recalls::Recalls;
 use crate::minister::reign::Reign;
-use crate::minister::state::append_turns::{AppendTurns, Growth, Obstacle};
+use crate::minister::state::append_turns::{Growth, Obstacle};
 use crate::minister::state::hold::Phase;
 
 /// Gives out the turns to append.
@@ -42,13 +43,10 @@ impl Appends {
         let Some(given) = self.reign.append_turns.take(inode, session, deadline).await else {
             return Err(Refusal::Busy { retry_after: Duration::ZERO });
         };
-        let mut turn = Turn {
-            turns: &self.reign.append_turns,
-            inode,
-            session,
-            number: given.turn,
-            kept: false,
-        };
+        // The turn is released unless the client is told of it.
+        let release = DropGuard::new(given.turn, |turn| {
+            self.reign.append_turns.end(inode, session, turn, false);
+        });
         // With the turn, the file stays here.
         self.admission.check_ownership(&[inode])?;
         // Another client may have written behind the end.
@@ -72,8 +70,8 @@ impl Appends {
         if !attributes.layout.is_chunked() {
             return Ok(Ok(AppendTurn { turn: 0, reign: self.reign.id, attributes }));
         }
-        turn.kept = true;
-        Ok(Ok(AppendTurn { turn: given.turn, reign: self.reign.id, attributes }))
+        let turn = DropGuard::dismiss(release);
+        Ok(Ok(AppendTurn { turn, reign: self.reign.id, attributes }))
     }
 
     /// Keeps appends out while a request extends a file. `None`: another client is appending.
@@ -104,22 +102,5 @@ impl Appends {
         self.reign.serving_for(session, client)?;
         self.reign.append_turns.end(inode, session, turn, false);
         Ok(())
-    }
-}
-
-/// A granted turn, released if the client is not told of it.
-struct Turn<'a> {
-    turns: &'a AppendTurns,
-    inode: InodeId,
-    session: SessionId,
-    number: u64,
-    kept: bool,
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        if !self.kept {
-            self.turns.end(self.inode, self.session, self.number, false);
-        }
     }
 }
