@@ -21,8 +21,8 @@ jobs:
       options: --privileged --init
       volumes: ["/dev:/dev", "/lib/modules:/lib/modules:ro", "/mnt/tmp:/tmp"]
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/cache@v4
+      - uses: actions/checkout@v7
+      - uses: actions/cache@v6
         with:
           path: ~/.cache/ministry
           key: build-${{ hashFiles('Cargo.lock', 'deploy/local/*', 'tests/setup.sh') }}
@@ -40,10 +40,10 @@ jobs:
     # The programs then run with the C library of Debian 12, and with each later one.
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: deploy/release --output dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -54,8 +54,8 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist

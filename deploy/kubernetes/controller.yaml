@@ -35,7 +35,8 @@ spec:
           volumeMounts: [{name: sockets, mountPath: /csi}]
         - name: snapshotter
           image: csi-snapshotter
-          args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=2m]
+          # The driver has no group snapshots, and the sidecar has no rights for them.
+          args: [--csi-address=/csi/csi.sock, --leader-election, --timeout=2m, --feature-gates=CSIVolumeGroupSnapshot=false]
           volumeMounts: [{name: sockets, mountPath: /csi}]
       volumes:
         - {name: sockets, emptyDir: {}}

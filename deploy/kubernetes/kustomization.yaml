@@ -5,7 +5,7 @@ namespace: ministry
 resources: [driver.yaml, rbac.yaml, controller.yaml, mounter.yaml, node.yaml]
 images:
   - {name: ministry-csi, newName: localhost/ministry-csi, newTag: local}
-  - {name: csi-provisioner, newName: localhost/sig-storage/csi-provisioner, newTag: v5.2.0}
-  - {name: csi-resizer, newName: localhost/sig-storage/csi-resizer, newTag: v1.13.1}
-  - {name: csi-snapshotter, newName: localhost/sig-storage/csi-snapshotter, newTag: v8.2.0}
-  - {name: csi-node-driver-registrar, newName: localhost/sig-storage/csi-node-driver-registrar, newTag: v2.13.0}
+  - {name: csi-provisioner, newName: localhost/sig-storage/csi-provisioner, newTag: v6.4.0}
+  - {name: csi-resizer, newName: localhost/sig-storage/csi-resizer, newTag: v2.3.0}
+  - {name: csi-snapshotter, newName: localhost/sig-storage/csi-snapshotter, newTag: v8.7.0}
+  - {name: csi-node-driver-registrar, newName: localhost/sig-storage/csi-node-driver-registrar, newTag: v2.18.0}
