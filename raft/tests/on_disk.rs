@@ -148,26 +148,6 @@ async fn groups_on_disk_keep_what_was_acknowledged_over_a_restart() {
     }
 }
 
-/// A benchmark. Run it with `--ignored --nocapture`.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "measures"]
-async fn throughput_of_three_replicas_on_one_disk() {
-    for groups in [1, 4] {
-        let (_switch, nodes) = three_nodes(groups).await;
-        for (tasks, each) in [(1, 300), (64, 60), (1024, 10)] {
-            let started = Instant::now();
-            let work = (0..groups).map(|group| {
-                let group = nodes[0].group(group);
-                async move { propose_in_parallel(&group, tasks, each).await }
-            });
-            join_all(work).await;
-            let commands = tasks * each * groups as usize;
-            let rate = commands as f64 / started.elapsed().as_secs_f64();
-            println!("{groups} groups, {tasks} tasks each: {rate:.0} commands/s");
-        }
-    }
-}
-
 #[test]
 fn the_log_and_the_state_have_a_thread_each_in_the_pools_of_rocksdb() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

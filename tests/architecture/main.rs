@@ -8,6 +8,7 @@ mod monitoring;
 mod mutants;
 mod scripts;
 mod shell;
+mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

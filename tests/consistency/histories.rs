@@ -68,6 +68,7 @@ fn wait_for_calls(signs: &Signs) {
         if began.elapsed() > BUSY_MAX {
             return;
         }
+        // Sleep: the interval of a poll.
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -79,6 +80,7 @@ fn ended_in_time(signs: &Signs, ended: impl Fn() -> bool) {
             eprintln!("a call does not return; calls by worker: {:?}", signs.calls());
             std::process::exit(101);
         }
+        // Sleep: the interval of a poll.
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -477,12 +479,14 @@ const MOUNTS: usize = 3;
 
 fn kill(cluster: &mut Cluster, node: usize) {
     cluster.kill_node(node);
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(FAULT_LASTS);
     cluster.start_node(node);
 }
 
 fn pause(cluster: &mut Cluster, node: usize) {
     cluster.pause_node(node);
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(FAULT_LASTS);
     cluster.resume_node(node);
 }
@@ -504,6 +508,7 @@ const FAULTS: [(&str, Fault); 6] = [
     ("paused storage node", |cluster| pause(cluster, storage_node(cluster))),
     ("paused mount", |cluster| {
         cluster.mount_process(1).process().signal(libc::SIGSTOP);
+        // Sleep: this is the duration of the fault.
         std::thread::sleep(FAULT_LASTS);
         cluster.mount_process(1).process().signal(libc::SIGCONT);
     }),
@@ -607,6 +612,7 @@ fn wait_until_all_go_on(signs: &[Signs], before: &[Vec<u64>], killed: Instant) {
             "not all go on: {:?} after {before:?}",
             signs.iter().map(Signs::calls).collect::<Vec<_>>()
         );
+        // Sleep: the interval of a poll.
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -622,6 +628,7 @@ fn a_local_file_system_is_linearizable_and_a_lying_reader_is_found_out() {
             let working = scope.spawn(|| work(&signs));
             let few = || signs.calls().iter().sum::<u64>() < 4 * CALLS_MIN as u64;
             while few() && !working.is_finished() {
+                // Sleep: the interval of a poll.
                 std::thread::sleep(Duration::from_millis(5));
             }
             signs.stop();

@@ -43,14 +43,16 @@ fn round(cluster: &mut Cluster, load: Load, seed: &mut Seed, power_too: bool) ->
     wait::until_true(Duration::from_secs(60), "the load has begun", || {
         running.done().iter().sum::<u64>() >= 20
     });
+    // Sleep: this chooses the moment of the fault.
     std::thread::sleep(seed.millis(50..1_500));
     running.falling();
     kill(cluster, power_too);
     let load = running.stop();
     if seed.random.random_bool(KILLED_TWICE) {
         for node in 0..cluster.nodes() {
-            cluster.start_node(node);
+            cluster.spawn_node(node);
         }
+        // Sleep: this chooses the moment of the second kill, during the start.
         std::thread::sleep(seed.millis(0..600));
         kill(cluster, power_too);
     }

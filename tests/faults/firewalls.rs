@@ -31,6 +31,7 @@ fn logged(cluster: &Cluster) -> u64 {
 }
 
 fn assert_quiet(cluster: &Cluster, before: u64, most: u64) {
+    // Sleep: this is the period in which orders are counted.
     sleep(COUNTED);
     let orders = logged(cluster) - before;
     println!("{orders} orders");

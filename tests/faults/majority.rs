@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::sizes::size;
+use ministry_tests::stalls::Stalls;
 use ministry_tests::{Cluster, Plan};
 use rand::seq::SliceRandom;
 
@@ -68,6 +69,7 @@ fn calls_end_at_their_deadline(folder: &Path, meanwhile: impl FnOnce()) {
         ("create", |folder| std::fs::write(folder.join("new"), "new")),
         ("rename", |folder| std::fs::rename(folder.join("file"), folder.join("renamed"))),
     ];
+    let stalls = Stalls::watch();
     std::thread::scope(|scope| {
         let threads: Vec<_> = calls
             .into_iter()
@@ -84,7 +86,7 @@ fn calls_end_at_their_deadline(folder: &Path, meanwhile: impl FnOnce()) {
             println!("{name}: {result:?} after {took:.2?}");
             let error = result.expect_err(name);
             assert_eq!(error.raw_os_error(), Some(libc::ETIMEDOUT), "{name}: {error}");
-            assert!(took < DEADLINE + SLACK, "{name} took {took:?}");
+            stalls.assert_below(took, DEADLINE + SLACK, name);
         }
     });
 }
@@ -115,10 +117,10 @@ fn what_keeps_a_majority_is_served_and_the_rest_ends_in_an_error_at_its_deadline
         cluster.kill_node(*node);
     }
     running.slow_down(REST);
-    // Until then, an isolated minister may correctly answer reads.
+    // Sleep: until then, an isolated minister may correctly answer reads.
     std::thread::sleep(LEASE_OVER);
     let before = running.done();
-    calls_end_at_their_deadline(&calls, || running.wait_until_all_go_on(Duration::from_secs(10)));
+    calls_end_at_their_deadline(&calls, || running.wait_until_all_go_on(DEADLINE / 2));
     let during = running.done()[0] - before[0];
     load = running.stop();
     println!("{}", load.summary());
@@ -144,10 +146,12 @@ fn a_mount_works_again_after_all_nodes_were_gone() {
     file.write_all_at(&[1; 100_000], 0).and_then(|()| file.sync_all()).unwrap();
     cluster.kill_all(false);
     let killed = Instant::now();
+    // Sleep: the mount ends its leases by its own clock.
     std::thread::sleep(LEASE_OVER);
     while killed.elapsed() + DEADLINE < gone {
         calls_end_at_their_deadline(&folder, || ());
     }
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(gone.saturating_sub(killed.elapsed()));
     cluster.start_all();
     file.write_all_at(&[2; 100], 100_000).and_then(|()| file.sync_all()).unwrap();

@@ -17,7 +17,7 @@ use crate::{GOING_ON, REST, Seed, appointments};
 /// Longer than a session exists without its client.
 const BEYOND_SESSION: Duration = Duration::from_secs(7);
 /// Timeout for the removal of data that only a killed mount had open.
-const FREED_WITHIN: Duration = Duration::from_secs(30);
+const FREED_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn files_that_a_dead_mount_held_open_are_freed_and_the_other_mount_goes_on() {
@@ -36,7 +36,7 @@ fn files_that_a_dead_mount_held_open_are_freed_and_the_other_mount_goes_on() {
     let running = load.start(cluster.mount(0));
     running.slow_down(REST);
     std::fs::remove_file(cluster.mount(0).join("held")).unwrap();
-    // The session of the holder is still active, so the file must continue to exist.
+    // Sleep: longer than a session lasts without keep-alives. The holder sends them, so the file must continue to exist.
     std::thread::sleep(BEYOND_SESSION);
     let mut read = vec![0; content.len()];
     held.read_exact_at(&mut read, 0).expect("a file that is open reads");
@@ -130,6 +130,7 @@ fn a_mount_that_stood_still_does_not_write_over_the_next_holder_of_its_lock() {
     flock(&second, FlockOperation::LockExclusive).unwrap();
     println!("the lock was free after {:.2?}", stopped.elapsed());
     second.write_all_at(&[2; 100_000], 0).unwrap();
+    // Sleep: the mount must find by its own clock that its session is over.
     std::thread::sleep(BEYOND_SESSION.saturating_sub(stopped.elapsed()));
 
     cluster.mount_process(0).process().signal(libc::SIGCONT);

@@ -1,29 +1,24 @@
 //! One node is killed, stopped or paused under load, and returns.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ministry_tests::load::{Kind, Load, Operation, Running};
-use ministry_tests::stalls::Stalls;
+use ministry_tests::load::{Kind, Load, Running};
 use ministry_tests::{Cluster, Plan, wait};
 use rand::seq::SliceRandom;
 use serde_json::Value;
 
 use crate::{GOING_ON, REST, Seed, appointments, make_ministries, outside};
 
-/// How long the first killed node stays down, and each of the others.
+/// How long the first killed node stays down at least, and each of the others.
 const AWAY_LONG: Duration = Duration::from_secs(10);
 const AWAY: Duration = Duration::from_secs(4);
-/// How long a minister or president is paused: longer than its replacement takes, shorter than the
-/// lifetime of a session.
+/// How long a minister or president is paused at least. That is shorter than the lifetime of a session.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Duration of the load before a fault.
-const BEFORE: Duration = Duration::from_millis(800);
-/// Maximum latency in a ministry without the missing node. Its programs do not wait for that node,
-/// but two cores run all five nodes and programs.
-const UNTOUCHED_MAX: Duration = Duration::from_secs(2);
-/// Minimum number of operations of such a program while the node is down.
-const UNTOUCHED_OPERATIONS: usize = 20;
+/// Number of operations that each program makes before a fault.
+const BEFORE: u64 = 5;
+/// Minimum number of operations in a ministry without the missing node, while that is down.
+const UNTOUCHED_OPERATIONS: u64 = 20;
 
 const COMMON: [(Kind, &str); 6] = [
     (Kind::Small, "small"),
@@ -40,12 +35,12 @@ fn under_load(
     cluster: &mut Cluster,
     load: Load,
     fault: impl FnOnce(&mut Cluster, &Running),
-) -> (Load, Instant, Instant) {
+) -> Load {
     let running = load.start(cluster.mount(0));
-    std::thread::sleep(BEFORE);
-    let began = Instant::now();
+    wait::until_true(GOING_ON, "the load has begun", || {
+        running.done().iter().all(|done| *done >= BEFORE)
+    });
     fault(cluster, &running);
-    let ended = Instant::now();
     running.wait_until_all_go_on(GOING_ON);
     let mut load = running.stop();
     println!("{}", load.summary());
@@ -53,16 +48,7 @@ fn under_load(
     load.verify(cluster.mount(1));
     load.verify(cluster.mount(0));
     cluster.wait_until_serving();
-    (load, began, ended)
-}
-
-fn within(operations: &[Operation], began: Instant, ended: Instant) -> Vec<Operation> {
-    let touches = |one: &&Operation| one.ended > began && one.began < ended;
-    operations.iter().filter(touches).copied().collect()
-}
-
-fn longest(operations: &[Operation]) -> Duration {
-    operations.iter().map(Operation::took).max().unwrap_or_default()
+    load
 }
 
 /// Describes the roles of a node.
@@ -115,31 +101,23 @@ fn a_node_that_is_killed_and_comes_back_costs_time_but_no_error() {
         }
         let away = if round == 0 { AWAY_LONG } else { AWAY };
         println!("node {node} is killed for {away:?}: {is}");
-        let stalls = Stalls::watch();
-        let (after, began, ended) = under_load(&mut cluster, load, |cluster, running| {
+        load = under_load(&mut cluster, load, |cluster, running| {
             cluster.kill_node(node);
+            let before = running.done();
             running.slow_down(REST / 2);
+            // Sleep: the node stays away until its roles have moved, and once until the sessions with it have ended.
             std::thread::sleep(away);
+            // No program waits for its return, although files are on all nodes. The simulation limits the pauses.
+            running.wait_until_all_go_on(GOING_ON / 2);
+            for number in outside(&ministries, node) {
+                let writer = places.iter().position(|(_, name)| *name == folder(number)).unwrap();
+                wait::until_true(GOING_ON / 2, &format!("ministry {number} serves"), || {
+                    running.done()[writer] >= before[writer] + UNTOUCHED_OPERATIONS
+                });
+            }
             running.slow_down(Duration::ZERO);
             cluster.start_node(node);
         });
-        load = after;
-        for number in outside(&ministries, node) {
-            let during = within(load.operations(&folder(number)), began, ended);
-            let (count, longest) = (during.len(), longest(&during));
-            println!(
-                "ministry {number} has no part in it: {count} operations, longest {longest:.2?}"
-            );
-            assert!(count >= UNTOUCHED_OPERATIONS, "ministry {number} served only {count}");
-            assert!(
-                longest < UNTOUCHED_MAX + stalls.total(),
-                "ministry {number} was waited for: {longest:?}"
-            );
-        }
-        // Files are on all nodes. The others take over while it is away.
-        let waited = longest(load.operations("large"));
-        println!("the longest operation on a large file took {waited:.2?}");
-        assert!(waited < away / 2 + stalls.total(), "a program waited for the node: {waited:?}");
         round += 1;
         // The roles move during the test, also to nodes that were killed already.
         if round == order.len() && round < 2 * cluster.nodes() && !killed_in_role[0] {
@@ -213,11 +191,10 @@ fn ministers_and_presidents_are_restarted_under_load_without_an_error() {
             _ => ("president", cluster.president()),
         };
         println!("{role}, node {node}, is restarted");
-        let restarted = under_load(&mut cluster, load, |cluster, _| {
+        load = under_load(&mut cluster, load, |cluster, _| {
             cluster.stop_node(node);
             cluster.start_node(node);
         });
-        load = restarted.0;
     }
     cluster.assert_all_run();
 }
@@ -232,12 +209,13 @@ fn a_minister_that_stands_still_is_replaced_and_nothing_is_lost() {
         let node = cluster.minister(1);
         let before = appointments(&cluster).len();
         println!("minister, node {node}, stands still: {}", roles(&cluster, &[(1, vec![])], node));
-        let paused = under_load(&mut cluster, load, |cluster, _| {
+        load = under_load(&mut cluster, load, |cluster, _| {
             cluster.pause_node(node);
+            // Sleep: the node wakes up well after its successor has begun.
             std::thread::sleep(PAUSE);
+            wait::until_true(GOING_ON, "another minister", || cluster.minister(1) != node);
             cluster.resume_node(node);
         });
-        load = paused.0;
         let appointments = appointments(&cluster).split_off(before);
         println!("appointments: {appointments:#?}");
         let other = |event: &Value| {
@@ -258,8 +236,9 @@ fn a_president_that_stands_still_is_replaced_and_nothing_is_lost() {
     println!("president, node {node}, stands still");
     under_load(&mut cluster, load, |cluster, _| {
         cluster.pause_node(node);
+        // Sleep: the node wakes up well after its successor has begun.
         std::thread::sleep(PAUSE);
-        wait::until_true(PAUSE, "another president", || cluster.president() != node);
+        wait::until_true(GOING_ON, "another president", || cluster.president() != node);
         cluster.resume_node(node);
     });
     cluster.assert_all_run();

@@ -11,7 +11,8 @@ use std::sync::{Arc, Barrier};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
-use ministry_tests::network::Host;
+use ministry_tests::cluster::metric_at;
+use ministry_tests::network::{Host, METRICS_PORT};
 use ministry_tests::process::Spawner;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, Program, tree, wait};
@@ -51,6 +52,7 @@ impl Job {
             for number in (0..).take_while(|_| !flag.load(Ordering::Relaxed)) {
                 step(number).unwrap_or_else(|error| panic!("step {number}: {error}"));
                 done.store(number + 1, Ordering::Relaxed);
+                // Sleep: this paces the load.
                 sleep(Duration::from_millis(20));
             }
         });
@@ -88,6 +90,14 @@ fn hosts_with_separate_storage() -> Cluster {
 
 fn cut_from_storage(cluster: &Cluster) {
     cluster.network().separate(Host::Mount(0), (3..6).map(Host::Node));
+}
+
+/// Cuts the first mount off, and waits until its session has expired. The mount stops relying on it even earlier.
+fn isolate_beyond_session(cluster: &Cluster) {
+    let expired = || cluster.metric_sum("ministry_minister_sessions_expired_total");
+    let before = expired();
+    cluster.network().isolate(Host::Mount(0));
+    wait::until_true(GOING_ON, "the session expires", || expired() > before);
 }
 
 fn mount(cluster: &mut Cluster, options: &str) -> PathBuf {
@@ -187,10 +197,12 @@ fn programs_on_a_hard_mount_outlast_an_outage_in_which_all_nodes_restart() {
 
     let (began, outage) = (Instant::now(), size("MINISTRY_OUTAGE_SECONDS", 75, 300));
     cluster.network().switch_off();
+    // Sleep: the sessions expire meanwhile, and the test cannot ask the nodes.
     sleep(BEYOND_SESSION);
     let memory = cluster.mount_process(0).memory();
     (0..3).for_each(|node| cluster.stop_node(node));
-    (0..3).for_each(|node| cluster.start_node(node));
+    (0..3).for_each(|node| cluster.spawn_node(node));
+    // Sleep: this is the duration of the fault.
     sleep(Duration::from_secs(outage).saturating_sub(began.elapsed()));
     println!("memory of the mount: from {memory} to {}", cluster.mount_process(0).memory());
     let (ended, steps) = (Instant::now(), jobs.each_ref().map(Job::steps));
@@ -239,8 +251,10 @@ fn a_reboot_of_the_switch_loses_no_closed_file() {
             order.sort_by_key(|host| (*host == Host::Mount(0), *host == Host::Node(minister)));
         }
         cluster.network().switch_off();
+        // Sleep: this is the duration of the fault.
         sleep(10 * SECOND);
         for host in order {
+            // Sleep: the hosts return one after the other.
             sleep(if round == 0 { 4 * SECOND } else { seed.millis(0..6_000) });
             cluster.network().reconnect(host);
         }
@@ -266,6 +280,7 @@ fn a_soft_mount_keeps_accepted_lines_beyond_the_time_limit_of_its_calls() {
     });
     job.wait_for_steps(20);
     (1..3).for_each(|node| cluster.pause_node(node));
+    // Sleep: the outage lasts longer than the time limit of a call.
     sleep(75 * SECOND);
     (1..3).for_each(|node| cluster.resume_node(node));
     job.wait_for_steps(20);
@@ -303,6 +318,7 @@ while True:
         let mut writer = spawner.start(command, &output);
         wait::until_true(GOING_ON, "it writes", || fs::metadata(&output).unwrap().len() > 10);
         cluster.network().isolate(Host::Mount(0));
+        // Sleep: the kept data grows old, so that the writer is blocked when it is killed.
         sleep(2 * SECOND);
         let killed = Instant::now();
         writer.signal(libc::SIGKILL);
@@ -329,13 +345,13 @@ while True:
 #[test]
 fn a_program_with_many_locked_files_ends_when_it_is_killed() {
     const HOLDER: &str = "
-import fcntl, os, resource, sys, time
+import fcntl, os, resource, signal, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096))
 for number in range(1400):
     lock = fcntl.flock if number < 100 else fcntl.lockf
     lock(os.open(f'{sys.argv[1]}/{number}', os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX)
 print(flush=True)
-time.sleep(900)
+signal.pause()
 ";
     let mut cluster = hosts();
     let (top, spawner) = (mount(&mut cluster, "hard"), Spawner::new());
@@ -343,8 +359,7 @@ time.sleep(900)
     command.args(["-c", HOLDER]).arg(&top);
     let mut holder = spawner.start(command, &output);
     wait::until_true(3 * GOING_ON, "it has all locks", || fs::metadata(&output).unwrap().len() > 0);
-    cluster.network().isolate(Host::Mount(0));
-    sleep(BEYOND_SESSION);
+    isolate_beyond_session(&cluster);
     holder.signal(libc::SIGKILL);
     let signal = holder.wait(GOING_ON / 2).and_then(|status| status.signal());
     cluster.network().heal();
@@ -371,6 +386,7 @@ fn a_release_of_a_lock_whose_reply_is_lost_leaves_the_file_usable() {
     std::thread::scope(|scope| {
         scope.spawn(|| flock(&file, FlockOperation::Unlock).unwrap());
         wait::until_true(GOING_ON, "the lock has ended", is_free);
+        // Sleep: the reply stays lost for longer than the session lasts.
         sleep(BEYOND_SESSION);
         network.heal();
     });
@@ -396,6 +412,7 @@ while True:
     let mut writer = spawner.start(command, &output);
     wait::until_true(GOING_ON, "it writes", || fs::metadata(&output).unwrap().len() > 10);
     cut_from_storage(&cluster);
+    // Sleep: the write has made attempts to reach storage when it is killed.
     sleep(SECOND);
     writer.signal(libc::SIGKILL);
     writer.wait(GOING_ON / 2).expect("the writer ends without storage");
@@ -436,10 +453,9 @@ signal.sigwait([signal.SIGUSR1])
         program
     });
     let mut programs = Vec::from_iter(programs);
-    cluster.network().isolate(Host::Mount(0));
-    sleep(BEYOND_SESSION);
+    isolate_beyond_session(&cluster);
     programs.iter_mut().for_each(|program| program.signal(libc::SIGUSR1));
-    sleep(SECOND);
+    programs.iter().for_each(|program| wait::until_a_call_waits(program.top_id()));
     for (name, (program, call)) in programs.iter_mut().zip(CALLS).enumerate() {
         program.signal(libc::SIGKILL);
         let signal = program.wait(GOING_ON / 2).and_then(|status| status.signal());
@@ -459,7 +475,9 @@ signal.sigwait([signal.SIGUSR1])
 #[test]
 fn a_mount_that_reaches_no_storage_keeps_no_file_from_others_for_ever() {
     let mut cluster = hosts_with_separate_storage();
-    let (top, other) = (mount(&mut cluster, "hard"), mount(&mut cluster, "hard,cache=none"));
+    let metrics = format!("{}:{METRICS_PORT}", Host::Mount(0).address());
+    let top = mount(&mut cluster, &format!("hard,metrics={metrics}"));
+    let other = mount(&mut cluster, "hard,cache=none");
     let path = top.join("pages");
     let job = Job::start(move || {
         let mut file = open_log(&path);
@@ -467,14 +485,14 @@ fn a_mount_that_reaches_no_storage_keeps_no_file_from_others_for_ever() {
     });
     job.wait_for_steps(20);
     cut_from_storage(&cluster);
+    // Sleep: the kept data grows old, so that the recall finds a blocked writer.
     sleep(SECOND);
     let read = |top: &Path| Program::new("cksum").arg(top.join("pages")).within(2 * GOING_ON).ok();
     read(&other);
-    let has_given_up = |log: String| log.matches("the session has ended").count() >= 2;
     let soft = mount(&mut cluster, "cache=none");
     wait::until_true(GOING_ON, "the mount has taken the file and given it up again", || {
         read(&soft);
-        has_given_up(log_of_first_mount(&mut cluster))
+        metric_at(&metrics, "ministry_client_sessions_lost_total") >= 2.0
     });
     cluster.network().heal();
     job.wait_for_steps(3);
@@ -491,8 +509,7 @@ fn a_split_goes_around_the_files_of_a_mount_that_is_away() {
     tree::make(&reader.join("tree/old"), 30, 1);
     let jobs = [creator(top.join("tree/files")), logger(top.join("tree/log"))];
     jobs.iter().for_each(|job| job.wait_for_steps(30));
-    cluster.network().isolate(Host::Mount(0));
-    sleep(BEYOND_SESSION);
+    isolate_beyond_session(&cluster);
     let split = cluster.ctl(&["--json", "ministry", "split", "--fs-path", "/tree", "--wait"]).run();
     let end: serde_json::Value = serde_json::from_str(&split.out).unwrap();
     assert!(end["moved_inodes"].as_u64() >= Some(30) && end["state"] == "incomplete", "{split}");
@@ -574,12 +591,14 @@ fn a_change_that_nobody_may_save_waits_until_its_user_has_a_directory() {
     assert_eq!(fs::read_to_string(rival.join("home/work/late")).unwrap(), "theirs");
 }
 
-/// Cuts the first mount off while a program adds blocks to a file, and kills that. Returns the last block that was accepted.
-fn keep_in_a_cut(cluster: &Cluster, file: &Path) -> String {
+/// Cuts the first mount off while a program adds blocks to a file, and kills that. Returns all bytes that were accepted.
+fn keep_in_a_cut(cluster: &Cluster, file: &Path) -> Vec<u8> {
     const WRITER: &str = "
 import itertools, os, sys, threading, time
 def kill():
+    # Sleep: the interval of a poll.
     while not os.path.exists(sys.argv[2] + '/cut'): time.sleep(0.01)
+    # Sleep: a mount accepts writes for 100 ms after the oldest one that it has not sent.
     time.sleep(1); os.kill(os.getpid(), 9)
 threading.Thread(target=kill).start()
 file = os.open(sys.argv[1], os.O_RDWR)
@@ -587,6 +606,7 @@ for number in itertools.count():
     os.pwrite(file, b'%7d,' % number * 8192, number * 65536)
     print(number, flush=True)
     if number == 20: os.mkdir(sys.argv[2] + '/ready')
+    # Sleep: this paces the load.
     time.sleep(0.005)
 ";
     // A mount keeps no data of a file that another one has just written.
@@ -601,14 +621,16 @@ for number in itertools.count():
         fs::write(signals.join("cut"), "").unwrap();
         writer.join().unwrap()
     });
-    format!("{:>7},", killed.out.lines().last().unwrap()).repeat(8192)
+    String::from_iter(killed.out.lines().map(|number| format!("{number:>7},").repeat(8192))).into()
 }
 
 #[test]
 fn kept_data_is_saved_if_a_rival_has_replaced_its_file_and_only_when_it_fits_whole() {
     let mut cluster = hosts();
     let (top, rival) = (mount(&mut cluster, "hard"), mount(&mut cluster, "cache=none"));
-    let last = keep_in_a_cut(&cluster, &top.join("text"));
+    let accepted = keep_in_a_cut(&cluster, &top.join("text"));
+    let mut found = fs::read(rival.join("text")).unwrap();
+    assert!(found.len() < accepted.len(), "the mount has kept data");
     fs::write(rival.join("new"), "theirs").unwrap();
     fs::rename(rival.join("new"), rival.join("text")).unwrap();
     cluster.ctl(&["quota", "set", "--fs-path", "/", "--bytes", "32K"]).ok();
@@ -619,8 +641,20 @@ fn kept_data_is_saved_if_a_rival_has_replaced_its_file_and_only_when_it_fits_who
     cluster.ctl(&["quota", "remove", "--fs-path", "/"]).ok();
     let sync = || cluster.plain_ctl().arg("sync").arg(&top).within(GOING_ON).run().status.success();
     wait::until_true(GOING_ON, "the changes are saved", sync);
-    let saved = Program::script("cat .ministry-unsent-0/*/[0-9]*").dir(&rival).ok();
-    assert!(saved.contains(&last), "{} bytes", saved.len());
+    let saved = Program::script("ls .ministry-unsent-0/*/[0-9]*").dir(&rival).ok();
+    // The name has the offset of the first byte. The program wrote no zeros, so these are a hole.
+    let (name, bytes) = (saved.trim_end(), fs::read(rival.join(saved.trim_end())).unwrap());
+    let offset = name.split_once('@').map_or("0", |(_, rest)| rest.split('-').next().unwrap());
+    let (offset, hole) =
+        (offset.parse::<usize>().unwrap(), bytes.iter().take_while(|of| **of == 0).count());
+    found.resize(offset + hole, 0);
+    found.extend(&bytes[hole..]);
+    assert!(
+        found.starts_with(&accepted),
+        "{name} has {} bytes; {} were accepted",
+        bytes.len(),
+        accepted.len()
+    );
     wait::until_true(GOING_ON, "doctor names the machine", || {
         let check = cluster.ctl(&["doctor", "--check"]).run();
         !check.status.success() && check.out.contains(") could not apply changes")
@@ -634,6 +668,7 @@ fn sync_names_the_folder_with_the_kept_data_of_a_removed_file() {
     let (top, rival) = (mount(&mut cluster, "hard"), mount(&mut cluster, "cache=none"));
     keep_in_a_cut(&cluster, &top.join("text"));
     fs::remove_file(rival.join("text")).unwrap();
+    // Sleep: the session expires, and the minister purges the file meanwhile if it may.
     sleep(BEYOND_SESSION);
     cluster.network().heal();
     let refusal = cluster.plain_ctl().arg("sync").arg(&top).within(GOING_ON).fails();
@@ -651,7 +686,7 @@ fn kept_data_behind_what_a_full_disk_refuses_leaves_no_zeros() {
     // Three quarters of the reserve are left, so only new blocks are refused.
     let fill = "fallocate -l $(($(df --output=avail -m . | tail -1) - 230))M ballast";
     (0..cluster.nodes()).for_each(|node| drop(Program::script(fill).dir(&cluster.data(node)).ok()));
-    let is_full = |node| cluster.log_of(node).contains("reserve=");
+    let is_full = |node| cluster.metric(node, "ministry_node_disk_available_bytes") == 0.0;
     wait::until_true(GOING_ON, "all disks are full", || (0..cluster.nodes()).all(is_full));
     cluster.network().heal();
     cluster.plain_ctl().arg("sync").arg(&top).within(GOING_ON).fails();
@@ -669,6 +704,7 @@ log = os.open(sys.argv[1], os.O_WRONLY | os.O_APPEND)
 for number in itertools.count():
     os.write(log, b'this is line %50d\\n' % number)
     print(number, flush=True)
+    # Sleep: this paces the load.
     time.sleep(0.01)
 ";
     let mut cluster = hosts();
@@ -719,16 +755,20 @@ fn a_file_whose_removal_is_unanswered_stays_open_although_all_nodes_restart() {
             // Under a lease, the removal needs no earlier reply.
             while !is_cut.load(Ordering::Relaxed) {
                 rustix::fs::statat(&directory, "file", AtFlags::empty()).unwrap();
+                // Sleep: this paces the load.
                 sleep(Duration::from_millis(10));
             }
             rustix::fs::unlinkat(&directory, "file", AtFlags::empty()).unwrap();
         });
+        // Sleep: longer than the pause after which the mount gets a lease on a file that another one has written.
         sleep(2 * SECOND);
         cluster.network().cut((0..3).map(|node| (Host::Node(node), Host::Mount(0))));
         is_cut.store(true, Ordering::Relaxed);
+        // Sleep: the minister gets the removal meanwhile, if the lease lasted. The file must stay open in both cases.
         sleep(SECOND);
         (0..3).for_each(|node| cluster.stop_node(node));
         cluster.start_all();
+        // Sleep: the new minister stops waiting for the mount, and then purges what it may.
         sleep(2 * BEYOND_SESSION);
         cluster.network().heal();
     });
@@ -751,8 +791,7 @@ fn a_large_new_file_is_written_through_a_cut() {
             move |number| file.write_all(&part(number))
         });
         copy.wait_for_steps(20);
-        cluster.network().isolate(Host::Mount(0));
-        sleep(BEYOND_SESSION);
+        isolate_beyond_session(&cluster);
         cluster.network().heal();
         copy.wait_for_steps(3);
         let expected = Vec::from_iter((0..copy.stop()).map(part)).concat();
@@ -780,6 +819,7 @@ fn a_mount_takes_none_of_its_own_changes_for_a_conflict() {
         let (mut log, reader) = (open_log(&path), File::open(&path).unwrap());
         for number in 0..100 {
             log.write_all(line(number).as_bytes()).unwrap();
+            // Sleep: this paces the load.
             sleep(Duration::from_millis(10));
         }
         change(&path, &path.with_extension("other")).unwrap();
@@ -798,6 +838,7 @@ fn a_mount_takes_none_of_its_own_changes_for_a_conflict() {
         all.wait();
         cluster.network().isolate(Host::Mount(0));
         all.wait();
+        // Sleep: this is the duration of the fault.
         sleep(BEYOND_SESSION);
         cluster.network().heal();
     });

@@ -34,14 +34,14 @@ type Fault = fn(&mut Cluster);
 
 /// Name, rounds in a short run, and the fault. Other tests have the faults without such rounds.
 const FAULTS: [(&str, u64, Fault); 11] = [
-    ("no fault", 0, |_| sleep(LASTS)),
+    ("no fault", 0, |_| let_it_last()),
     ("killed minister", 0, |cluster| kill(cluster, cluster.minister(1))),
     ("killed president", 0, |cluster| kill(cluster, cluster.president())),
     ("killed storage node", 0, |cluster| kill(cluster, without_office(cluster))),
     ("paused minister", 0, |cluster| {
         let node = cluster.minister(1);
         cluster.pause_node(node);
-        sleep(LASTS);
+        let_it_last();
         cluster.resume_node(node);
     }),
     ("storage node cut from all but the president", 0, |cluster| {
@@ -51,31 +51,36 @@ const FAULTS: [(&str, u64, Fault); 11] = [
     ("minister that receives only from the president", 0, |cluster| {
         let node = cluster.minister(1);
         cluster.network().cut(peers(cluster, node).map(|other| (other, node)));
-        sleep(LASTS);
+        let_it_last();
         cluster.network().heal();
     }),
     ("slow node", 1, |cluster| {
         let calls = "pwrite64,pread64,fdatasync";
         let _slow = cluster.delay_calls(without_office(cluster), calls, Duration::from_millis(50));
-        sleep(LASTS);
+        let_it_last();
     }),
     ("20 % loss at the minister", 1, |cluster| {
-        cluster.network().lose_packets(cluster.minister(1), 20, || sleep(LASTS));
+        cluster.network().lose_packets(cluster.minister(1), 20, let_it_last);
     }),
     ("failed disk of the minister", 1, |cluster| {
         let node = cluster.minister(1);
         cluster.disks()[node].fail();
         wait::until_true(GOING_ON, "the node ends", || !cluster.runs(node));
         cluster.kill_node(node);
-        sleep(LASTS);
+        let_it_last();
         cluster.disks()[node].recover();
         cluster.start_node(node);
     }),
 ];
 
+fn let_it_last() {
+    // Sleep: this is the duration of the fault.
+    sleep(LASTS);
+}
+
 fn kill(cluster: &mut Cluster, node: usize) {
     cluster.kill_node(node);
-    sleep(LASTS);
+    let_it_last();
     cluster.start_node(node);
 }
 
@@ -87,7 +92,7 @@ fn peers(cluster: &Cluster, node: usize) -> impl Iterator<Item = usize> {
 
 fn cut(cluster: &mut Cluster, node: usize) {
     cluster.network().separate(node, peers(cluster, node));
-    sleep(LASTS);
+    let_it_last();
     cluster.network().heal();
 }
 
@@ -98,8 +103,8 @@ fn without_office(cluster: &Cluster) -> usize {
 
 /// Returns the longest operation of each round.
 fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<Duration> {
-    let mut cluster =
-        Cluster::with(Plan { mounts: 2, network: true, loop_disks, ..Plan::default() });
+    let plan = Plan { mounts: 2, network: true, loop_disks, threads: None, ..Plan::default() };
+    let mut cluster = Cluster::with(plan);
     let mut load = Load::new(seed.number, &PLACES);
     load.prepare(cluster.mount(0));
     let files = Files::new(cluster.mount(0), cluster.mount(1));
@@ -108,6 +113,7 @@ fn measure(fault: Fault, rounds: u64, loop_disks: bool, seed: &mut Seed) -> Vec<
         let running = load.start(cluster.mount(0));
         let mut began = Instant::now();
         let mut calls = files.use_during(|| {
+            // Sleep: this chooses the moment of the fault.
             sleep(seed.millis(200..400));
             began = Instant::now();
             fault(&mut cluster);

@@ -75,6 +75,7 @@ fn longest(stops: &AtomicBool, call: impl Fn()) -> Operation {
         let began = Instant::now();
         call();
         calls.push(Operation { began, ended: Instant::now() });
+        // Sleep: this paces the load.
         sleep(PAUSE);
     }
     calls.into_iter().max_by_key(Operation::took).expect("there was a call")

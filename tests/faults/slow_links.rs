@@ -1,7 +1,6 @@
 //! Links that are slow, or that lose only large packets.
 //!
-//! The pauses are printed. Their limit only tells a pause from a standstill, because they depend on the machine. The
-//! simulation has tight ones.
+//! The pauses are only printed, because they depend on the machine. The simulation limits them.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -11,14 +10,13 @@ use std::time::{Duration, Instant};
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::network::Host;
 use ministry_tests::sizes::size;
-use ministry_tests::stalls::Stalls;
 use ministry_tests::{Cluster, Plan, Program, wait};
 use rustix::fs::XattrFlags;
 
 use crate::{GOING_ON, REST, Seed};
 
-/// Longest time that a program may wait for a single operation.
-const PAUSE_MAX: Duration = Duration::from_secs(7);
+/// Each writer completes an operation before healing has copied so many further bytes. They take 7 s at 20 Mbit/s.
+const HEALED_PER_OPERATION_MAX: u64 = 16 << 20;
 /// Time limit for each MiB that a node must catch up with.
 const TIME_PER_MIB: Duration = Duration::from_secs(10);
 /// The queue of a slow link, unless a test is about that.
@@ -72,13 +70,15 @@ fn orders(cluster: &Cluster, words: &str) -> usize {
 
 /// Starts a node that has missed so many bytes, and waits until the cluster counts as healthy. By then, the node must have
 /// received these bytes, and at most twice as many. Returns the most bytes that were seen in the queue of its link.
-fn catch_up(cluster: &mut Cluster, node: usize, missed: u64) -> u64 {
+/// `look` gets the received bytes again and again.
+fn catch_up(cluster: &mut Cluster, node: usize, missed: u64, mut look: impl FnMut(u64)) -> u64 {
     let (before, began) = (cluster.network().received(node), Instant::now());
     let mut queued = 0;
-    cluster.start_node(node);
+    cluster.spawn_node(node);
     wait::until_true(GOING_ON + TIME_PER_MIB * (missed >> 20) as u32, "it catches up", || {
         let received = cluster.network().received(node) - before;
         assert!(received <= 2 * missed, "it has received {received} bytes for {missed}");
+        look(received);
         queued = cluster.network().queued(node).max(queued);
         cluster.json(&["status"])["healthy"] == true
     });
@@ -106,7 +106,7 @@ fn a_clerk_catches_up_behind_five_megabits() {
     cluster.stop_node(clerk);
     fill(&cluster.mount(0).join("missed"), files, SMALL_BYTES);
     cluster.network().limit_rate(clerk, 5, QUEUE);
-    catch_up(&mut cluster, clerk, files * SMALL_BYTES);
+    catch_up(&mut cluster, clerk, files * SMALL_BYTES, drop);
     assert!(!cluster.log_of(clerk).contains("installing"), "the log had all entries");
     rely_on(&mut cluster, clerk);
 }
@@ -132,7 +132,7 @@ fn a_clerk_gets_a_snapshot_behind_five_megabits() {
     // A purge waits for a flush. A clerk that returns before it gets the whole log instead.
     wait::until_true(GOING_ON, "the log is purged", || index(&cluster, "purged") > left_at);
     cluster.network().limit_rate(clerk, 5, QUEUE);
-    catch_up(&mut cluster, clerk, files * SMALL_BYTES);
+    catch_up(&mut cluster, clerk, files * SMALL_BYTES, drop);
     assert_eq!(cluster.log_of(clerk).matches("installing").count(), 1);
     rely_on(&mut cluster, clerk);
 }
@@ -147,14 +147,22 @@ fn heal_behind_twenty_megabits(queue: Duration, mib: u64) -> u64 {
     cluster.stop_node(node);
     fill(&cluster.mount(0).join("missed"), files, 4 << 20);
     cluster.network().limit_rate(node, 20, queue);
-    let (silences, stalls) = (orders(&cluster, "has not answered"), Stalls::watch());
+    let silences = orders(&cluster, "has not answered");
     let running = load.start(cluster.mount(0));
     running.slow_down(2 * REST);
-    let queued = catch_up(&mut cluster, node, files * (4 << 20));
+    // For each writer: its operations, and the bytes that the node had received when their number last grew.
+    let mut progress = [(0, 0); WRITERS.len()];
+    let queued = catch_up(&mut cluster, node, files * (4 << 20), |received| {
+        for ((seen, since), done) in progress.iter_mut().zip(running.done()) {
+            if done > *seen {
+                (*seen, *since) = (done, received);
+            }
+            assert!(received - *since < HEALED_PER_OPERATION_MAX, "a writer waits for the healing");
+        }
+    });
     load = running.stop();
     let silences = orders(&cluster, "has not answered") - silences;
     println!("longest operation {:.2?}, {silences} orders for silence", longest(&load));
-    assert!(longest(&load) < PAUSE_MAX + stalls.total(), "{}", load.summary());
     load.verify(cluster.mount(0));
     queued
 }
@@ -184,7 +192,7 @@ fn lose_large_packets(of_hosts: u32, of_port: u32) {
         ("the president", Cluster::president),
     ];
     for (what, victim) in victims {
-        let (node, stalls) = (victim(&cluster), Stalls::watch());
+        let node = victim(&cluster);
         let running = load.start(cluster.mount(0));
         running.slow_down(REST);
         running.wait_until_all_go_on(GOING_ON);
@@ -202,13 +210,13 @@ fn lose_large_packets(of_hosts: u32, of_port: u32) {
         for group in groups["placement_groups"].as_array().expect("a list") {
             assert!(!group["in_sync"].to_string().contains(cluster.id(node)), "{group}");
         }
+        // No program waits for the repair of the port.
         running.wait_until_all_go_on(GOING_ON);
         verify(&cluster.mount(0).join(what), 16, 300_000);
         cluster.network().heal();
         cluster.wait_until_healthy();
         load = running.stop();
         println!("{what}: longest operation {:.2?}", longest(&load));
-        assert!(longest(&load) < PAUSE_MAX + stalls.total(), "{what}: {}", load.summary());
         load.verify(cluster.mount(1));
     }
 }

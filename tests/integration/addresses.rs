@@ -51,7 +51,7 @@ fn a_cluster_recovers_after_all_ports_have_changed() {
     let mut new = Vec::from_iter((0..NODES).map(|node| cluster.ports().spare(node)));
     (0..NODES).for_each(|node| cluster.stop_node(node));
     stop_and_move(&mut cluster, &new);
-    (0..NODES).for_each(|node| cluster.start_node(node));
+    (0..NODES).for_each(|node| cluster.spawn_node(node));
     for address in &new {
         let status = wait::until(MINUTE, "the node knows no president", || {
             Some(cluster.ctl(&["status", "--address", address]).run().out)
@@ -84,7 +84,7 @@ fn a_cluster_recovers_after_all_ports_have_changed() {
     stop_and_move(&mut cluster, &old);
     for node in 0..NODES {
         fs::write(cluster.data(node).join("addresses"), &old[0]).unwrap();
-        cluster.start_node(node);
+        cluster.spawn_node(node);
     }
     wait_for_nodes(&cluster, &old);
 }
@@ -121,7 +121,7 @@ fn host_names_work_everywhere_and_follow_the_machines() {
             .arg(cluster.data(node))
             .ok();
         cluster.set(node, "recovery.move_data_after", "'10m'");
-        cluster.start_node(node);
+        cluster.spawn_node(node);
     }
     cluster.wait_until_serving();
     cluster

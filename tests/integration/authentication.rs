@@ -23,7 +23,7 @@ fn logged(cluster: &Cluster, words: &[&str]) -> bool {
 
 fn is_logged(cluster: &Cluster, words: &[&str]) {
     let what = format!("a node logs {words:?}");
-    wait::until_true(Duration::from_secs(10), &what, || logged(cluster, words));
+    wait::until_true(crate::MINUTE, &what, || logged(cluster, words));
 }
 
 fn refused(ended: &Ended, why: &str) {
@@ -58,6 +58,7 @@ fn a_token_serves_once_in_time_and_for_its_purpose() {
     assert!(join(&token, "first").status.success());
     refused(&join(&token, "second"), "used already");
     is_logged(&cluster, &["refused", "used already"]);
+    // Sleep: the token expires by the wall clock.
     std::thread::sleep(Duration::from_millis(1_500));
     refused(&join(&short, "late"), "the token ended");
     is_logged(&cluster, &["refused", "the token ended"]);
@@ -87,7 +88,7 @@ fn a_revoked_client_is_put_out_and_never_comes_back() {
     let said = cluster.ctl(&["client", "revoke", &client[..8]]).ok();
     assert!(said.contains(&client), "{said}");
     is_logged(&cluster, &["refused", "revoked"]);
-    wait::until_true(Duration::from_secs(20), "the file is no longer the client's", || {
+    wait::until_true(crate::MINUTE, "the file is no longer the client's", || {
         cluster.json(&["who", "--fs-path", "/file"])["leases"].as_array().unwrap().is_empty()
     });
     assert_eq!(std::fs::read_to_string(cluster.mount(other).join("file")).unwrap(), "text");

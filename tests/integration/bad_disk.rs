@@ -247,6 +247,7 @@ fn restore(saved: &Saved) {
 /// Waits until all members know that the last writes are complete. A node that lacks the file of an unfinished write gets it
 /// without being named.
 fn let_writes_complete() {
+    // Sleep: a timer tells them, and no metric shows when it has.
     std::thread::sleep(std::time::Duration::from_secs(3));
 }
 

@@ -1,7 +1,6 @@
 //! The president and the operator meet a wrong clock, a cloned node, and stores of which none is current.
 
 use std::fs;
-use std::time::Duration;
 
 use ministry_tests::{Cluster, Plan, Program, sandbox, wait};
 
@@ -53,8 +52,8 @@ fn a_clone_ends_and_its_original_goes_on() {
     let registrations =
         |cluster: &Cluster| cluster.ctl(&["events"]).ok().matches("register").count();
     let before = registrations(&cluster);
-    cluster.start_node(clone);
-    let ended = cluster.running(clone).wait(Duration::from_secs(20)).expect("the clone ends");
+    cluster.spawn_node(clone);
+    let ended = cluster.running(clone).wait(MINUTE).expect("the clone ends");
     let (log, address) = (cluster.log_of(clone), cluster.ports().node(original));
     assert!(
         ended.code() == Some(3) && log.contains(&format!("already runs at {address}")),
@@ -76,7 +75,7 @@ fn groups_without_a_current_store_wait_until_an_operator_trusts_one() {
         (0..3).for_each(|node| cluster.pause_node(node));
         (0..3).for_each(|node| cluster.kill_node(node));
         (0..3).for_each(|node| drop(Program::script(script).dir(&cluster.data(node)).ok()));
-        (0..3).for_each(|node| cluster.start_node(node));
+        cluster.start_nodes(0..3);
     };
     let last_epoch = epochs(&cluster).max();
     restart(&mut cluster, "cp -a chunks chunks.old");

@@ -75,7 +75,7 @@ fn nodes_with_a_damaged_log_or_state_are_refilled_one_after_the_other() {
                 if !cluster.runs(node) {
                     // As its service manager does.
                     cluster.kill_node(node);
-                    cluster.start_node(node);
+                    cluster.spawn_node(node);
                 }
                 files += 1;
                 fs::write(cluster.mount(0).join(format!("busy-{}", files % 8)), [1; 9_000])

@@ -119,7 +119,7 @@ fn fstab_the_unit_and_a_gateway_come_up_after_a_late_cluster_and_the_gateway_aft
     assert_ne!(systemd.show(MOUNT_UNIT, "NRestarts"), "0");
     assert_eq!(systemd.show("gateway", "ActiveState"), "inactive");
 
-    [1, 2].into_iter().for_each(|node| cluster.start_node(node));
+    cluster.start_nodes([1, 2]);
     wait::until_true(MINUTE, "fstab is mounted", || {
         systemd.show("mnt-fstab.mount", "ActiveState") == "active"
     });

@@ -8,7 +8,8 @@ use std::os::unix::fs::{FileExt, PermissionsExt, fchown};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use ministry_tests::{Cluster, Plan, Program, tree};
+use ministry_tests::cluster::metric_at;
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use rustix::fs::{Access, Mode, OFlags, access, getxattr};
 use rustix::io::Errno;
 
@@ -90,8 +91,9 @@ fn measure(cluster: &Cluster, row: &str, call: impl FnMut(usize)) {
     let cells: Vec<f64> =
         line.split('|').skip(2).filter_map(|cell| cell.trim().parse().ok()).collect();
     assert_eq!(cells.len(), 2, "two numbers in the row '{row}': {line}");
-    // By then, the state of earlier calls is settled.
-    std::thread::sleep(Duration::from_millis(400));
+    wait::until_true(crate::MINUTE, "the data of earlier calls is sent", || {
+        metric_at(&cluster.ports().spare(0), "ministry_client_unwritten_bytes") == 0.0
+    });
     let before = counted(cluster);
     (0..CALLS).for_each(call);
     let [messages, commits] = counted(cluster);
@@ -167,6 +169,7 @@ fn calls_cost_what_the_page_says() {
     let top = cluster.mount(0).join("budgets");
     for _ in 0..2 {
         assert_eq!(std::fs::read_dir(&top).unwrap().count(), 0);
+        // Sleep: what has just been recalled is not leased again at once.
         std::thread::sleep(Duration::from_millis(1500));
     }
     let name = |number: usize| top.join(format!("f{number}"));
@@ -280,7 +283,7 @@ fn calls_across_ministries_cost_what_the_page_says() {
     });
     assert_eq!(cluster.transactions(), CALLS as u64);
     let stat = || assert!(name("two", 0).exists());
-    // What has just been recalled is not leased again at once.
+    // Sleep: what has just been recalled is not leased again at once.
     std::thread::sleep(Duration::from_millis(1500));
     stat();
     measure(&cluster, "stat of a path through three ministries", |_| stat());

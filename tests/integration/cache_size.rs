@@ -27,7 +27,8 @@ fn fetched(cluster: &Cluster, file: &File, content: &[u8]) -> u64 {
 
 #[test]
 fn a_large_file_is_fetched_once_and_its_memory_returns_when_others_need_it() {
-    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    // Each further thread takes memory.
+    let mut cluster = Cluster::with(Plan { nodes: 3, threads: None, ..Plan::default() });
     // Only the mount namespace of this test sees it.
     let path = cluster.top().join("meminfo");
     let meminfo = File::create(&path).unwrap();
@@ -52,11 +53,11 @@ fn a_large_file_is_fetched_once_and_its_memory_returns_when_others_need_it() {
     for file in &files {
         assert!(fetched(&cluster, file, &content) >= SIZE);
         // The writer may have had its lease during the first reads.
-        wait::until_true(MINUTE / 3, "all is cached", || fetched(&cluster, file, &content) == 0);
+        wait::until_true(MINUTE, "all is cached", || fetched(&cluster, file, &content) == 0);
     }
     let full = cluster.mount_process(mounts[0]).memory();
     set_available(1_000_000);
-    wait::until_true(MINUTE / 3, "the mount gives its memory back", || {
+    wait::until_true(MINUTE, "the mount gives its memory back", || {
         cluster.mount_process(mounts[0]).memory() + 50 * MIB < full
     });
     assert!(fetched(&cluster, &files[0], &content) > SIZE / 2);

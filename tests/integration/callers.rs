@@ -83,6 +83,7 @@ def claim(mount, name):
 for name in ["file", "file", "linked", "directory"]:
     os.stat(name, dir_fd=b[0])
     slow = ThreadPoolExecutor().submit(claim, b, name)
+    # Sleep: this aims between the delayed lookups. Each order must have one winner.
     time.sleep(0.03)
     assert claim(a, name) + slow.result() == 1, name
     os.stat(name, dir_fd=b[1])
@@ -134,6 +135,7 @@ def claim(path):
 # The kernel's checks come before the lookups.
 for name, requests_before in ("1", 2), ("2", 3), ("3", 4):
     slow = ThreadPoolExecutor().submit(claim, name)
+    # Sleep: this aims between the delayed lookups. Each order must have one winner.
     time.sleep(0.2 * requests_before + 0.08)
     ThreadPoolExecutor().submit(os.statvfs, ".")
     assert claim(f"{os.environ['a']}/queue/{name}") + slow.result() == 1, name
@@ -213,6 +215,7 @@ for file in files:
 link(files[0], "own/near")
 link(files[1], "own/far")
 subprocess.run([os.environ["ctl"], "ministry", "merge", "2", "--wait"], check=True)
+# Sleep: the file must outlast the keep-alives after which its new minister could purge it.
 time.sleep(2.5)
 link(files[2], "own/migrated")
 END

@@ -294,7 +294,7 @@ fn no_renewal_second_join_or_lagging_node_gives_a_limited_client_all_rights() {
     assert!(cluster.join_again("client", &limited).ok().contains("as limited client"));
 
     cluster.kill_all(false);
-    cluster.start_node(lagging);
+    cluster.spawn_node(lagging);
     let [old, new] = [&full, &limited].map(|folder| TestClient::new(&cluster, folder));
     wait::until(WITHIN, "the node serves a full client", || old.reaches(&cluster, lagging).ok());
     let refusal = new.reaches(&cluster, lagging).unwrap_err();

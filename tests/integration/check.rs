@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::{MetadataExt, symlink};
 
 use ministry_storage::RocksKv;
-use ministry_tests::{Cluster, Plan, Program, tree};
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use ministry_types::kv::{Batch, Kv, KvRead};
 use serde_json::Value;
 
@@ -56,7 +56,7 @@ fn check(cluster: &Cluster, arguments: &[&str], code: i32) -> (Value, BTreeSet<(
 fn settle(cluster: &Cluster) {
     cluster.plain_ctl().arg("sync").arg(cluster.mount(0)).ok();
     cluster.wait_until_healthy();
-    std::thread::sleep(MINUTE / 120);
+    cluster.wait_until_applied();
 }
 
 const TREE: &str = "
@@ -197,8 +197,9 @@ fn all_is_counted_once_and_what_does_not_answer_is_reported() {
     }
     assert!(cluster.ctl(&["check", "/nothing"]).fails().err.contains("/nothing"));
     (1..3).for_each(|node| cluster.kill_node(node));
-    // The lease of the minister ends.
-    std::thread::sleep(MINUTE / 60);
+    wait::until_true(MINUTE, "the last node leads no ministry", || {
+        cluster.metric(0, r#"ministry_raft_is_leader{group="1"}"#) == 0.0
+    });
     let (out, _) = check(&cluster, &["--timeout", "1s"], 5);
     assert_eq!(out["unchecked"][0], "ministry 1 does not answer");
 }

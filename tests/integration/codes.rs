@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use ministry_tests::tiers::{PATIENCE, QUICK, SEGMENT, cool_all, fragments, status, tier};
 use ministry_tests::{Cluster, Plan, Program, tree, wait};
@@ -24,7 +23,7 @@ fn start(plan: Plan, flags: &str, size: usize) -> (Cluster, Vec<u8>) {
 fn read_anew(cluster: &mut Cluster) -> Vec<u8> {
     let running = Vec::from_iter((0..7).filter(|node| cluster.runs(*node)));
     running.iter().for_each(|node| cluster.stop_node(*node));
-    running.iter().for_each(|node| cluster.start_node(*node));
+    cluster.start_nodes(running);
     cluster.wait_until_serving();
     let copy = cluster.scratch().join("copy");
     let _absent_at_first = fs::remove_file(&copy);
@@ -126,7 +125,10 @@ fn a_check_that_misses_a_holder_does_not_read_the_tier_at_each_beat() {
     for path in &paths {
         File::options().write(true).open(path).unwrap().write_all_at(b"damage", 9).unwrap();
     }
-    std::thread::sleep(Duration::from_secs(4));
+    // Each beat logs two orders, and is followed by a repetition of the incomplete check.
+    let orders = || cluster.metric_sum(r#"ministry_president_logged_orders_total{order="tier"}"#);
+    let before = orders();
+    wait::until_true(PATIENCE, "four beats pass", || orders() >= before + 8.0);
     assert_eq!(status(&cluster)["unreadable_bytes"], 0);
 }
 
@@ -174,7 +176,7 @@ fn rejoin(cluster: &mut Cluster, node: usize) {
     let data = cluster.data(node);
     cluster.stop_node(node);
     Program::script("for file in state/MANIFEST-*; do echo damage 1<>$file; done").dir(&data).ok();
-    cluster.start_node(node);
+    cluster.spawn_node(node);
     wait::until_true(PATIENCE, "it has joined again", || data.join("damaged/state").exists());
 }
 

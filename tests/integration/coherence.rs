@@ -5,13 +5,13 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, Plan, tree};
+use ministry_tests::{Cluster, Plan, tree, wait};
 
 use crate::operator::get;
-use crate::{healthy, text};
+use crate::{MINUTE, healthy, text};
 
 /// Rounds in each direction.
 fn rounds() -> usize {
@@ -195,19 +195,14 @@ fn data_that_was_read_is_cached_and_never_old() {
         let [mine, yours] = &files;
         let mut found = vec![0; content.len()];
         // The mount that wrote last keeps its right to write for a moment.
-        let until = Instant::now() + Duration::from_secs(20);
-        loop {
+        wait::until_true(MINUTE, "the file is cached", || {
             let before = read_by_storage(&cluster);
             for _ in 0..5 {
                 yours.read_exact_at(&mut found, 0).unwrap();
                 assert!(found == content, "round {round}");
             }
-            if read_by_storage(&cluster) == before {
-                break;
-            }
-            assert!(Instant::now() < until, "round {round}: the file is never cached");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            read_by_storage(&cluster) == before
+        });
         for at in [0, 65_530, 299_990] {
             mine.write_all_at(&[round as u8; 10], at as u64).unwrap();
             content[at..at + 10].fill(round as u8);
@@ -255,49 +250,34 @@ fn what_is_written_through_a_shared_mapping_is_read_on_the_other_mount_after_msy
     healthy(&mut cluster);
 }
 
-/// Four writers append `records` records each, on the mounts in turn. Both mounts must show all
-/// records complete, and those of each writer in their order.
-fn append_at_once(cluster: &Cluster, name: &str, mounts: &[usize], records: usize) {
+/// The consistency suite checks the appends of two mounts.
+#[test]
+fn records_appended_at_once_on_one_mount_are_all_there_and_whole() {
+    const RECORDS: usize = 250;
+    let mut cluster = Cluster::light(2);
+    let path = &cluster.mount(0).join("log");
     let line =
         |writer: usize, record: usize| format!("{writer} {record} {}", "x".repeat(record % 90));
     std::thread::scope(|scope| {
         for writer in 0..4_usize {
-            let path = cluster.mount(mounts[writer % mounts.len()]).join(name);
             scope.spawn(move || {
                 let mut file = OpenOptions::new().append(true).create(true).open(path).unwrap();
-                for record in 0..records {
+                for record in 0..RECORDS {
                     let line = line(writer, record) + "\n";
                     assert_eq!(file.write(line.as_bytes()).unwrap(), line.len());
                 }
             });
         }
     });
-    let log = std::fs::read_to_string(cluster.mount(0).join(name)).unwrap();
-    assert_eq!(log, std::fs::read_to_string(cluster.mount(1).join(name)).unwrap());
-    assert_eq!(log.lines().count(), 4 * records, "{name}: records");
+    let log = std::fs::read_to_string(path).unwrap();
+    assert_eq!(log, std::fs::read_to_string(cluster.mount(1).join("log")).unwrap());
+    assert_eq!(log.lines().count(), 4 * RECORDS);
     for writer in 0..4 {
         let start = format!("{writer} ");
         let own: Vec<&str> = log.lines().filter(|line| line.starts_with(&start)).collect();
-        let expected: Vec<String> = (0..records).map(|record| line(writer, record)).collect();
-        assert_eq!(own, expected, "{name}: the records of writer {writer} in their order");
+        let expected: Vec<String> = (0..RECORDS).map(|record| line(writer, record)).collect();
+        assert_eq!(own, expected, "the records of writer {writer} in their order");
     }
-}
-
-#[test]
-fn records_appended_at_once_are_all_there_and_whole() {
-    let mut cluster = Cluster::light(2);
-    append_at_once(&cluster, "one-mount", &[0], 250);
-    // An inline file: the minister assigns the offsets. It stays under 4 KiB.
-    for round in 0..20 {
-        append_at_once(&cluster, &format!("inline-{round}"), &[0, 1], 25);
-    }
-    healthy(&mut cluster);
-}
-
-#[test]
-fn records_appended_on_both_mounts_at_once_to_a_file_in_chunks_are_all_there() {
-    let mut cluster = Cluster::light(2);
-    append_at_once(&cluster, "two-mounts", &[0, 1], 250);
     healthy(&mut cluster);
 }
 
@@ -424,8 +404,8 @@ fn a_mount_that_stood_still_answers_nothing_from_its_cache() {
     let old = tree::bytes(1, 300_000);
     std::fs::write(here.join("file"), &old).unwrap();
     std::fs::write(here.join("gone"), "").unwrap();
-    // Until the writer has returned its rights.
-    std::thread::sleep(Duration::from_millis(2_500));
+    cluster.plain_ctl().arg("sync").arg(&here).ok();
+    cluster.wait_until_write_rights_end();
     let file = File::open(there.join("file")).unwrap();
     let look = || {
         let mut head = [0; 100];
@@ -442,9 +422,10 @@ fn a_mount_that_stood_still_answers_nothing_from_its_cache() {
     // The call waits in the kernel and the minister is paused, so the mount has heard nothing when it answers.
     let found = std::thread::scope(|scope| {
         let looking = scope.spawn(look);
-        std::thread::sleep(Duration::from_millis(100));
+        wait::until_a_call_waits(std::process::id());
         cluster.pause_node(minister);
         cluster.mount_process(1).process().signal(libc::SIGCONT);
+        // Sleep: a mount that wrongly trusts its cache answers meanwhile. A right one does nothing.
         std::thread::sleep(Duration::from_millis(100));
         cluster.resume_node(minister);
         looking.join().unwrap()

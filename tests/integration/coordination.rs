@@ -24,6 +24,7 @@ path, count = sys.argv[1], int(sys.argv[2])
 new = f"{path}.{os.getpid()}"
 for done in range(count):
     while not os.path.exists(f"stage-{5 * done // count}"):
+        # Sleep: the interval of a poll.
         time.sleep(0.01)
     while True:
         version = os.getxattr(path, "ministry.version")

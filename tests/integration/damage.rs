@@ -4,7 +4,6 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use ministry_tests::{Cluster, Ended, Plan, Program, tree};
 use ministry_types::format::DATA_FOLDER_FORMAT;
@@ -13,7 +12,7 @@ use crate::text;
 
 /// Requires that a program fails with this exit code and this text in its error.
 fn refused(program: Program, code: i32, why: &str) -> Ended {
-    let ended = program.within(Duration::from_secs(20)).run();
+    let ended = program.within(crate::MINUTE).run();
     assert_eq!(ended.status.code(), Some(code), "{ended}");
     assert!(ended.err.contains(why), "no word of '{why}': {ended}");
     assert!(!ended.err.contains("panicked"), "{ended}");

@@ -61,7 +61,7 @@ fn after_three_years_off(cluster: &mut Cluster, admin: &Path, client: &Path) {
     cluster.set_day(1100);
     let checked = cluster.ministryd(&["check", "--data"]).arg(cluster.data(0)).ok();
     assert!(checked.contains("the next start renews it"), "{checked}");
-    (0..3).for_each(|node| cluster.start_node(node));
+    (0..3).for_each(|node| cluster.spawn_node(node));
     (0..3).for_each(|node| await_renewal(&cluster.data(node).join("identity"), Role::Node, 1830));
     advises(&cluster.ctl(&["status"]).fails(), "ministryctl invite --operator --data");
     cluster.join_again("operator", admin).ok();
@@ -97,10 +97,10 @@ fn while_running(cluster: &mut Cluster, admin: &Path, client: &Path) {
     // The certificates with which the mount and node 2 have started are now expired.
     cluster.set_day(1900);
     (0..2).for_each(|node| cluster.kill_node(node));
-    cluster.start_node(0);
+    cluster.start_nodes([0]);
     cluster.wait_until_serving();
     cluster.kill_node(2);
-    cluster.start_node(1);
+    cluster.start_nodes([1]);
     Program::script("touch later; sync later").dir(cluster.mount(0)).ok();
 }
 
@@ -146,7 +146,7 @@ fn operators_and_clients_are_told_how_to_get_valid_credentials() {
     let authority = Authority::from_pem(&founding.authority).unwrap();
     // The first node has the authority's key only in that file.
     redate(&data.join("identity"), Role::Node, &authority, now() - 2 * DAY);
-    cluster.start_node(0);
+    cluster.spawn_node(0);
     let place = cluster.scratch().join("mnt");
     fs::create_dir(&place).unwrap();
     for (role, flag, command) in [

@@ -190,8 +190,9 @@ fn a_node_that_returns_to_overwritten_files_leaves_the_reserve_of_btrfs() {
     file.sync_all().unwrap();
 
     cluster.start_node(2);
-    let is_refused = |node| cluster.log_of(node).contains("a member cannot return");
-    wait::until_true(MINUTE, "the copy is refused", || (0..2).any(is_refused));
+    wait::until_true(MINUTE, "the copy is refused", || {
+        cluster.page(2, "/metrics").contains(r#"error="no_space""#)
+    });
     let left = available(&data);
     assert!(left > reserve / 4 * 3, "{left} bytes of a reserve of {reserve} are left");
     drop(file);

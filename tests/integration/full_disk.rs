@@ -216,7 +216,7 @@ fn a_write_that_was_answered_stays_when_the_next_minister_has_no_room() {
     let ballast: Vec<PathBuf> =
         others.iter().map(|node| make_short(&cluster.data(*node))).collect();
     wait::until_true(MINUTE, "both nodes have seen that they have no room", || {
-        others.iter().all(|node| cluster.log_of(*node).contains("half of the disk's reserve"))
+        others.iter().all(|node| cluster.metric(*node, "ministry_node_disk_available_bytes") == 0.0)
     });
     assert_eq!(cluster.minister(1), minister);
 

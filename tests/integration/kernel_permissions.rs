@@ -90,7 +90,7 @@ for name, call in calls.items():
         assert is_allowed == (owner == 1000), (name, owner)
 END
         unshare -U sleep 60 & namespace=$!; trap 'kill $namespace' EXIT
-        until grep -q sleep /proc/$namespace/comm; do sleep 0.1; done
+        while [ /proc/$namespace/ns/user -ef /proc/self/ns/user ]; do sleep 0.1; done
         echo $'0 1000 1\n1 3000 1' | dd of=/proc/$namespace/uid_map iflag=fullblock status=none
         echo '0 1000 1' > /proc/$namespace/gid_map
         as_its_root() { nsenter -U -t $namespace perl -e 'chmod 0640, \*STDIN or die $!'; }

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use ministry_client::{Client, NewObject};
 use ministry_tests::library::connect;
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, Program};
+use ministry_tests::{Cluster, Plan, Program};
 use ministry_types::{Caller, InodeId};
 
 use crate::{MINUTE, text};
@@ -81,7 +81,8 @@ fn timed(what: &str, work: impl FnOnce()) {
 
 #[test]
 fn a_large_directory_is_listed_whole_in_constant_memory_while_it_changes() {
-    let mut cluster = Cluster::start();
+    // Each further thread takes memory.
+    let mut cluster = Cluster::with(Plan { threads: None, ..Plan::default() });
     let folder = cluster.mount(0).join("large");
     std::fs::create_dir(&folder).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -76,7 +76,7 @@ fn open_files_numbers_handles_and_listings_survive_a_split_a_move_and_a_merge() 
         listed == Vec::from_iter((1..=1_500).map(|name| OsString::from(format!("{name:0200}"))))
     );
 
-    // A few keep-alives, after which a minister purges the files that no session has claimed.
+    // Sleep: a few keep-alives, after which a minister purges the files that no session has claimed.
     std::thread::sleep(Duration::from_secs(4));
     for file in files {
         file.write_all_at(b"more", data.len() as u64).and_then(|()| file.sync_all()).unwrap();

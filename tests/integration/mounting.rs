@@ -473,7 +473,7 @@ fn what_was_written_is_there_for_others_when_unmounting_has_ended() {
             .story(&format!(
                 "rm -rf \"$other\"/*
                 mounted /
-                server=$(pgrep -f '^/sbin/mount')
+                server=$(mount_processes)
                 for i in $(seq 200); do echo $i > \"$mnt/small-$i\"; done
                 head -c 3000000 /dev/urandom > \"$scratch/data\"; cp \"$scratch/data\" \"$mnt/large\"
                 for i in $(seq 50); do echo line >> \"$mnt/log\"; done
@@ -482,8 +482,7 @@ fn what_was_written_is_there_for_others_when_unmounting_has_ended() {
                 [ \"$(cat \"$other\"/small-* | sort -n | md5sum)\" = \"$(seq 200 | md5sum)\" ]
                 cmp \"$scratch/data\" \"$other/large\"
                 [ \"$(grep -c line \"$other/log\")\" = 50 ]
-                for _ in $(seq 100); do pgrep -f '^/sbin/mount' > /dev/null || break; sleep 0.1; done
-                fails pgrep -f '^/sbin/mount'"
+                for id in $server; do while [ -e /proc/$id ]; do sleep 0.05; done; done"
             ))
             .ok();
     }
@@ -511,7 +510,7 @@ fn umount_waits_for_the_last_writes_however_the_mount_was_made() {
             r#"mount -t tmpfs none /run; cd "$scratch"; writer=env
             head -c $(({files} * 20000)) /dev/urandom > data
             {way}
-            server=$(pgrep -x ministryctl)
+            server=$(mount_processes)
             $writer mkdir "$mnt/{round}"; $writer split -b 20000 - "$mnt/{round}/" < data
             umount "$mnt"
             # As the end of a container does. The process may have ended already.

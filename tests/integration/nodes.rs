@@ -50,8 +50,8 @@ fn a_minister_is_replaced_under_load_and_a_wiped_node_is_refused() {
         fs::remove_dir_all(cluster.data(wiped).join(store)).unwrap();
     }
     fs::remove_file(cluster.data(wiped).join("stores-made")).unwrap();
-    cluster.start_node(wiped);
-    let status = cluster.running(wiped).wait(Duration::from_secs(20)).expect("the node ends");
+    cluster.spawn_node(wiped);
+    let status = cluster.running(wiped).wait(crate::MINUTE).expect("the node ends");
     assert_eq!(status.code(), Some(3));
     assert!(cluster.log_of(wiped).contains("was wiped or replaced"));
     let id = cluster.id(wiped).to_owned();
@@ -127,6 +127,7 @@ fn a_returning_node_gets_only_what_has_changed() {
     cluster.kill_node(2);
     (0..bytes).step_by(100 * new.len()).for_each(|at| file.write_all_at(&new, at).unwrap());
     file.sync_all().unwrap();
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(Duration::from_secs(sizes::size("MINISTRY_AWAY_SECONDS", 0, 60)));
     cluster.start_node(2);
     ministry_tests::wait::until_true(5 * MOVES, "the node is in sync", || {

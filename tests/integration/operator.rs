@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use ministry_tests::{Cluster, Plan, Program, tree, wait};
 use serde_json::Value;
@@ -15,7 +14,7 @@ const COLUMNS: usize = 100;
 /// Sends an HTTP request. Returns the status line and the body.
 pub(crate) fn get(address: &str, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    stream.set_read_timeout(Some(MINUTE)).unwrap();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -178,9 +177,8 @@ fn each_node_serves_metrics_and_health() {
         assert_eq!(health["node"], cluster.id(node));
         // The load of the process is sampled every few seconds.
         let sampled = |(_, text): &(String, String)| text.contains("ministry_process_");
-        let (status, metrics) = wait::until(Duration::from_secs(20), "a sample", || {
-            Some(get(&address, "/metrics")).filter(sampled)
-        });
+        let (status, metrics) =
+            wait::until(MINUTE, "a sample", || Some(get(&address, "/metrics")).filter(sampled));
         assert!(status.contains("200"), "{status}");
         check_metrics(&metrics);
         masters += usize::from(metrics.contains("ministry_storage"));
@@ -190,7 +188,7 @@ fn each_node_serves_metrics_and_health() {
             assert!(page.contains(part), "node {node}: {part} is missing in {page}");
         }
         assert!(get(&address, "/nodes").1.contains(r#"src="/graphs/0""#));
-        wait::until_true(Duration::from_secs(40), "the page shows the load, with graphs", || {
+        wait::until_true(MINUTE, "the page shows the load, with graphs", || {
             let (_, page) = get(&address, "/");
             page.contains("<meter") && page.contains(r#"class="line" d="M"#)
         });
@@ -200,7 +198,7 @@ fn each_node_serves_metrics_and_health() {
         assert!(status.contains("404"), "{status}");
     }
     // The role can move while the nodes are asked.
-    wait::until_true(Duration::from_secs(20), "one node says that it is president", || {
+    wait::until_true(MINUTE, "one node says that it is president", || {
         let is_president = |node: &usize| {
             let (_, body) = get(&cluster.ports().metrics(*node), "/health");
             let health: Value = serde_json::from_str(&body).unwrap();
@@ -245,7 +243,7 @@ fn a_node_that_is_gone_is_a_problem_that_status_names() {
     let victim = (0..cluster.nodes()).find(|node| *node != cluster.president()).unwrap();
     cluster.kill_node(victim);
     let id = cluster.id(victim)[..8].to_owned();
-    wait::until_true(Duration::from_secs(20), "status names the node", || {
+    wait::until_true(MINUTE, "status names the node", || {
         let status = cluster.json(&["status"]);
         // Until its silence is noticed, it only lags.
         let mut problems = status["problems"].as_array().unwrap().iter().map(Value::to_string);
@@ -256,9 +254,7 @@ fn a_node_that_is_gone_is_a_problem_that_status_names() {
     assert!(doctor.split("\n\n").nth(1).unwrap().starts_with("HEALS BY ITSELF"), "{doctor}");
     assert!(doctor.contains(&id) && doctor.contains("$ systemctl start ministryd"), "{doctor}");
     cluster.start_all();
-    wait::until_true(Duration::from_secs(20), "all is well again", || {
-        cluster.json(&["status"])["healthy"] == true
-    });
+    wait::until_true(MINUTE, "all is well again", || cluster.json(&["status"])["healthy"] == true);
 }
 
 #[test]
@@ -274,7 +270,7 @@ fn clients_and_their_locks_are_seen_while_they_work() {
     assert!(cluster.ctl(&["who", text(&path)]).ok().contains("flock, exclusive"));
     let client = lock["client"].as_str().unwrap().to_owned();
     let is_open_at = |clients: &[&str]| {
-        wait::until_true(Duration::from_secs(20), "who shows where the file is open", || {
+        wait::until_true(MINUTE, "who shows where the file is open", || {
             cluster.json(&["who", text(&path)])["open"] == serde_json::json!(clients)
         })
     };
@@ -287,7 +283,7 @@ fn clients_and_their_locks_are_seen_while_they_work() {
                 file.sync_all().unwrap();
             }
         });
-        let load = wait::until(Duration::from_secs(20), "top shows what the client writes", || {
+        let load = wait::until(MINUTE, "top shows what the client writes", || {
             let top = cluster.json(&["top"]);
             let clients = top["clients"].as_array().unwrap().clone();
             let ours = clients.into_iter().find(|one| one["client"] == client.as_str())?;
@@ -315,19 +311,14 @@ fn top_finds_the_user_and_the_directory_that_write() {
     let place = cluster.mount(0).join("home/ann/results");
     let writes = writes.dir(&place).user(1234, 1234, &[]);
     let writer = std::thread::spawn(move || writes.ok());
-    wait::until_true(
-        Duration::from_secs(20),
-        "all written bytes are those of the user, in her directory",
-        || {
-            let top = cluster.json(&["top"]);
-            let [client, user, subtree] =
-                ["clients", "users", "subtrees"].map(|rows| &top[rows][0]);
-            let bytes = &client["written_bytes"];
-            bytes.as_f64() > Some(1e6)
-                && (user["id"] == 1234 && user["written_bytes"] == *bytes)
-                && (subtree["path"] == "/home/ann" && subtree["written_bytes"] == *bytes)
-        },
-    );
+    wait::until_true(MINUTE, "all written bytes are those of the user, in her directory", || {
+        let top = cluster.json(&["top"]);
+        let [client, user, subtree] = ["clients", "users", "subtrees"].map(|rows| &top[rows][0]);
+        let bytes = &client["written_bytes"];
+        bytes.as_f64() > Some(1e6)
+            && (user["id"] == 1234 && user["written_bytes"] == *bytes)
+            && (subtree["path"] == "/home/ann" && subtree["written_bytes"] == *bytes)
+    });
     std::fs::write(place.join("stop"), "").unwrap();
     writer.join().unwrap();
 }
@@ -338,8 +329,10 @@ fn live_view(cluster: &Cluster) {
     assert_eq!(refused.status.code(), Some(2), "{refused}");
     assert!(refused.err.contains("needs a terminal"), "{refused}");
     let command = format!("{:?}", cluster.ctl(&["status", "--watch"]).line());
-    let line = format!("(sleep 2; printf q) | script -qec {command} /dev/null");
-    let shown = Program::script(&line).env("TERM", "xterm").ok();
+    let line = format!(
+        "(until grep -qs president screen; do sleep 0.05; done; printf q) | script -qefc {command} screen"
+    );
+    let shown = Program::script(&line).dir(&cluster.scratch()).env("TERM", "xterm").ok();
     assert!(shown.contains("president") && shown.contains("q: end"), "{shown:?}");
     let lines = Program::script(&format!(
         "{} | head -2",
@@ -415,7 +408,7 @@ fn migrations_refuse_bad_input_and_name_what_stays() {
     let split = cluster.ctl(&["ministry", "split", "/tree", "--wait", "--batch-inodes", "4"]);
     cluster.mount_process(0).process().signal(libc::SIGSTOP);
     let waiting = std::thread::spawn(move || json(split));
-    wait::until_true(Duration::from_secs(20), "status shows the split", || {
+    wait::until_true(MINUTE, "status shows the split", || {
         cluster.json(&["status"])["migrations"][0]["path"] == "/tree"
     });
     let second = cluster.ctl(&["ministry", "merge", "2", "--into", "1"]).run();

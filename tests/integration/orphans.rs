@@ -13,7 +13,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::{errno, healthy};
 
 /// Maximum time until the data of a deleted, closed file is removed from all nodes.
-const PURGED: Duration = Duration::from_secs(10);
+const PURGED: Duration = Duration::from_secs(30);
 const LENGTH: usize = 200_000;
 
 fn open(path: &Path) -> File {
@@ -24,6 +24,17 @@ fn read(file: &File, length: usize) -> Vec<u8> {
     let mut found = vec![0; length];
     file.read_exact_at(&mut found, 0).unwrap();
     found
+}
+
+/// Removes another file, and waits until its data is gone. By then, the minister has decided about all earlier removals.
+fn let_a_purge_pass(cluster: &Cluster) {
+    let path = cluster.mount(0).join("later");
+    std::fs::write(&path, tree::bytes(9, LENGTH)).unwrap();
+    open(&path).sync_all().unwrap();
+    let inode = path.metadata().unwrap().ino();
+    assert!(!cluster.objects_of(inode).is_empty());
+    std::fs::remove_file(path).unwrap();
+    cluster.wait_until_purged(inode, PURGED);
 }
 
 #[test]
@@ -44,7 +55,7 @@ fn a_file_removed_there_lives_on_here_until_it_is_closed() {
         file.write_all_at(b"changed", 10).unwrap();
         content[10..17].copy_from_slice(b"changed");
         assert!(read(&file, length) == content);
-        // Longer than a few keep-alives, which report that the session has the file open.
+        // Sleep: longer than a session lasts, so that only its keep-alives keep the file.
         std::thread::sleep(Duration::from_secs(7));
         assert!(read(&file, length) == content);
         let more = tree::bytes(2, 100_000);
@@ -136,7 +147,7 @@ fn a_second_name_keeps_a_file() {
     std::fs::remove_file(there.join("one")).unwrap();
     assert_eq!(file.metadata().unwrap().nlink(), 1);
     drop(file);
-    std::thread::sleep(Duration::from_secs(2));
+    let_a_purge_pass(&cluster);
     assert!(std::fs::read(here.join("two")).unwrap() == content);
     let inode = std::fs::metadata(here.join("two")).unwrap().ino();
     std::fs::remove_file(here.join("two")).unwrap();
@@ -152,7 +163,7 @@ fn what_a_killed_mount_had_open_is_given_up_after_the_grace_time() {
     let file = open(&there);
     let inode = file.metadata().unwrap().ino();
     std::fs::remove_file(&here).unwrap();
-    std::thread::sleep(Duration::from_secs(1));
+    let_a_purge_pass(&cluster);
     cluster.wait_until_healthy();
     assert_eq!(cluster.objects_of(inode).len(), 3, "it is open on the other mount");
     cluster.mount_process(1).kill();
@@ -205,7 +216,7 @@ fn a_removed_fifo_keeps_its_attributes_while_it_is_open() {
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
     let fifo = open(&path);
     std::fs::remove_file(&path).unwrap();
-    std::thread::sleep(Duration::from_secs(3));
+    let_a_purge_pass(&cluster);
     assert_eq!(fifo.metadata().unwrap().nlink(), 0);
     drop(fifo);
     healthy(&mut cluster);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ministry_client::{Caching, Client, NewObject};
+use ministry_tests::stalls::Stalls;
 use ministry_tests::{Cluster, Plan};
 use ministry_types::limits::{CLIENT_REQUESTS_PER_NODE_MAX, SLOTS_PER_SESSION};
 use ministry_types::{Caller, FsError, InodeId};
@@ -30,10 +31,6 @@ const REIGNS: &str = "ministry_minister_accession_seconds_count";
 /// The load must cause no failover. The host of a virtual machine can cause some, if it stops a core.
 const FAILOVERS_MAX: f64 = 2.0;
 
-fn total(cluster: &Cluster, metric: &str) -> f64 {
-    (0..cluster.nodes()).map(|node| cluster.metric(node, metric)).sum()
-}
-
 async fn connect(identity: &Path) -> Client {
     Client::from_credentials(identity, Caching::Read).await.expect("a connection")
 }
@@ -43,6 +40,7 @@ fn watch_memory(cluster: &Cluster, done: &AtomicBool) -> u64 {
     let mut most = 0;
     while !done.load(Ordering::Relaxed) {
         most = most.max(cluster.memory());
+        // Sleep: the interval between two samples.
         std::thread::sleep(Duration::from_millis(50));
     }
     most
@@ -124,7 +122,7 @@ fn ten_times_the_load_is_slow_and_nothing_worse() {
     let runtime = Runtime::new().expect("a runtime");
     let (clients, folder) = runtime.block_on(prepare(&identity));
     let (busy, done, began) = (AtomicU64::new(0), AtomicBool::new(false), Instant::now());
-    let reigns = total(&cluster, REIGNS);
+    let reigns = cluster.metric_sum(REIGNS);
     let _reader = stopped_reader(&identity, folder);
     let most = std::thread::scope(|scope| {
         let watch = scope.spawn(|| watch_memory(&cluster, &done));
@@ -132,8 +130,8 @@ fn ten_times_the_load_is_slow_and_nothing_worse() {
         done.store(true, Ordering::Relaxed);
         watch.join().expect("the watch does not panic")
     });
-    let refused = total(&cluster, "ministry_minister_busy_total");
-    let failovers = total(&cluster, REIGNS) - reigns;
+    let refused = cluster.metric_sum("ministry_minister_busy_total");
+    let failovers = cluster.metric_sum(REIGNS) - reigns;
     println!(
         "{REQUESTS} requests at once: {:?}, {refused} refused, {} given up, {failovers} failovers, at most {} MiB",
         began.elapsed(),
@@ -144,9 +142,9 @@ fn ten_times_the_load_is_slow_and_nothing_worse() {
     assert!(reigns > 0.0, "{REIGNS} does not count");
     assert!(failovers <= FAILOVERS_MAX, "the load caused {failovers} failovers");
     // Later requests are served as usual.
-    let began = Instant::now();
+    let (stalls, began) = (Stalls::watch(), Instant::now());
     std::fs::write(cluster.mount(0).join("after"), "content").unwrap();
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    stalls.assert_below(began.elapsed(), Duration::from_secs(5), "a write after the load");
     assert!(refused > 0.0, "nothing was refused: this was no overload");
     cluster.assert_all_run();
 }

@@ -64,7 +64,7 @@ fn a_directory_has_the_replicas_of_its_pool_and_follows_changes_under_load() {
     spare.iter().for_each(|node| cluster.kill_node(*node));
     wait_for_replicas(&cluster, 3);
     running.wait_until_all_go_on(MINUTE);
-    spare.iter().for_each(|node| cluster.start_node(*node));
+    cluster.start_nodes(spare);
     wait_for_replicas(&cluster, 5);
 
     cluster.ctl(&["pool", "set", "1", "--replicas", "3"]).ok();
@@ -85,6 +85,7 @@ fn writes_wait_below_the_minimum_and_a_drain_may_go_down_to_it() {
     wait_for_replicas(&cluster, 4);
     let writer = std::thread::spawn(move || file.write_all_at(b"new", 0).and(file.sync_all()));
     write(&cluster, "plain");
+    // Sleep: a write that is wrongly accepted ends meanwhile. A right one does nothing.
     std::thread::sleep(Duration::from_secs(2));
     assert!(!writer.is_finished(), "four replicas are not enough");
     cluster.ctl(&["pool", "set", "1", "--min-replicas", "4"]).ok();

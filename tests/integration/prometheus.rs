@@ -362,6 +362,7 @@ fn keep_too_many_snapshots(cluster: &Cluster, prometheus: &mut Prometheus) {
     prometheus.fires(&["SnapshotsFillDisks"], || {});
     snapshot("schedule :/ --every 1m --keep 1");
     cluster.ctl(&["backup", "record", ":/", "--next-within", "1s"]).ok();
+    // Sleep: a schedule is overdue when it is five minutes late.
     std::thread::sleep(5 * MINUTE);
     prometheus.fires(&["SnapshotOverdue", "BackupOverdue"], || {});
     cluster.ctl(&["backup", "forget", ":/"]).ok();
@@ -472,6 +473,7 @@ fn lose_a_write(cluster: &mut Cluster, prometheus: &mut Prometheus) {
     prometheus.fires(&["ManyAppointments"], || {
         let minister = cluster.minister(1);
         cluster.pause_node(minister);
+        // Sleep: this is the duration of the fault.
         std::thread::sleep(Duration::from_millis(1500));
         cluster.resume_node(minister);
         cluster.wait_until_healthy();

@@ -109,7 +109,7 @@ fn a_small_quota_and_the_totals_are_exact_through_failovers_and_migrations() {
     assert_eq!([&root["used_bytes"], &root["used_files"]], [all, FILES + 2]);
     cluster.ctl(&["quota", "remove", "/team"]).ok();
     let has_room = || statvfs(&there).unwrap().f_bavail > 0;
-    wait::until_true(Duration::from_secs(10), "the mount knows the quotas", has_room);
+    wait::until_true(crate::MINUTE / 3, "the mount knows the quotas", has_room);
     fill(&there.join("more"), BYTES);
 }
 

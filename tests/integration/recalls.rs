@@ -102,12 +102,8 @@ fn no_pair_of_calls_deadlocks_with_recalls() {
                 let theirs = scope.spawn(|| repeat(CALLS[other].1, &there.join(&name), "theirs"));
                 repeat(CALLS[one].1, &here.join(&name), "ours").max(theirs.join().unwrap())
             });
-            assert!(
-                took < ROUND_MAX + stalls.total(),
-                "{} and {}: {took:?}",
-                CALLS[one].0,
-                CALLS[other].0
-            );
+            let calls = format!("{} and {}", CALLS[one].0, CALLS[other].0);
+            stalls.assert_below(took, ROUND_MAX, &calls);
             longest = longest.max(took);
         }
     }

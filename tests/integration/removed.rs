@@ -5,7 +5,6 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use ministry_tests::{Cluster, Program, tree};
 use rustix::fs::{AtFlags, Mode, OFlags};
@@ -56,7 +55,7 @@ fn they_keep_their_attributes_after_the_purge() {
     }
     // The references keep no space. The files were removed last, so the others are purged too.
     for (before, _) in &held {
-        cluster.wait_until_purged(before.ino(), Duration::from_secs(20));
+        cluster.wait_until_purged(before.ino(), crate::MINUTE / 2);
     }
     for (before, file) in &held {
         let after = file.metadata().unwrap();

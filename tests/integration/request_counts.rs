@@ -6,6 +6,12 @@ const HELPERS: &str = r#"
     set -x
     page() { printf 'GET /metrics HTTP/1.0\r\n\r\n' >&5; cat <&5; } 5<>"/dev/tcp/${METRICS/://}"
     count() { page | awk "/^ministry_$1/ { sum += \$NF } END { print sum + 0 }"; }
+    let_write_rights_end() {
+        "$CTL" sync "$OTHER"
+        for node in $NODES; do
+            until [[ $(METRICS=$node count minister_written_files) = 0 ]]; do sleep 0.1; done
+        done
+    }
     nobody() { setpriv --reuid 65534 --regid 65534 --clear-groups "$@"; }
 "#;
 
@@ -14,9 +20,11 @@ fn check(options: &str, script: &str) {
     let mut cluster = Cluster::light(1);
     let metrics = cluster.ports().spare(0);
     let mount = cluster.add_mount_with(&format!("metrics={metrics}{options}"));
+    let nodes = Vec::from_iter((0..cluster.nodes()).map(|node| cluster.ports().metrics(node)));
     Program::script(&format!("{HELPERS}{script}"))
         .dir(cluster.mount(mount))
         .env("METRICS", &metrics)
+        .env("NODES", nodes.join(" "))
         .env("OTHER", cluster.mount(0))
         .env("CTL", cluster::binaries().join("ministryctl"))
         .env("MINISTRY_ADMIN", cluster.top().join("admin"))
@@ -53,8 +61,7 @@ fn a_file_that_grows_by_writes_and_zeros_shares_its_flushes_but_reserves_space_a
 fn a_file_of_100_kb_is_fetched_once_for_small_reads_in_two_passes() {
     let script = r#"
         head -c 2000000 /dev/urandom | split -b 100000 - "$OTHER/"
-        # The other mount gives its rights to write back.
-        sleep 3
+        let_write_rights_end
         for file in * *; do dd if="$file" of=/dev/null bs=8k status=none; done
         misses=$(count 'client_data_cache_total.*miss')
         test "$((misses * 100000 + $(count client_prefetched_bytes_total)))" -eq 2000000
@@ -98,9 +105,7 @@ const COLD_TREE: &str = r#"
             folder = "%s/tree/g%d/d%02d" % (os.environ["OTHER"], file // 100, file // 10)
             os.makedirs(folder, exist_ok=True)
             open("%s/f%03d" % (folder, file), "wb").write(os.urandom(1 + file * 7919 % 30000))'
-    "$CTL" sync "$OTHER"
-    # The other mount gives its rights to write back.
-    sleep 3
+    let_write_rights_end
     misses() { count 'client_(data_)?cache_total.*miss'; }
     before=$(misses)
 "#;

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::time::Duration;
 
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, tree, wait};
@@ -37,8 +36,9 @@ fn two_of_three_nodes_give_back_every_file() {
         fs::rename(top.join(from), top.join(to)).unwrap();
     }
     // Then everything is in the logs of all nodes.
+    cluster.plain_ctl().arg("sync").arg(&top).ok();
     cluster.wait_until_healthy();
-    std::thread::sleep(Duration::from_millis(500));
+    cluster.wait_until_applied();
     let expected = tree::read(&top);
     let inode = fs::metadata(top.join("large")).unwrap().ino();
     drop(large);

@@ -54,7 +54,7 @@ fn a_clerk_with_an_older_log_or_folder_is_named_and_refilled() {
         // This flushes the state, so it is newer than the older log.
         cluster.stop_node(clerk);
         copy(&older, &store);
-        cluster.start_node(clerk);
+        cluster.spawn_node(clerk);
         // Such a state has the entries that the log has lost, so only the whole folder must be noticed.
         if part.is_empty() {
             let named = format!("the log of node {} went back in time", &cluster.id(clerk)[..8]);
@@ -88,7 +88,8 @@ fn revert_while_all_are_down() -> (Cluster, usize) {
 #[test]
 fn after_a_restart_of_all_nodes_the_one_with_the_synced_names_may_be_late() {
     let (mut cluster, holder) = revert_while_all_are_down();
-    (0..3).filter(|node| *node != holder).for_each(|node| cluster.start_node(node));
+    (0..3).filter(|node| *node != holder).for_each(|node| cluster.spawn_node(node));
+    // Sleep: the two others must not go on by themselves meanwhile.
     std::thread::sleep(std::time::Duration::from_secs(8));
     cluster.start_all();
     let fresh = cluster.add_mount();
@@ -100,9 +101,9 @@ fn after_a_restart_of_all_nodes_the_one_with_the_synced_names_may_be_late() {
 fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
     let (mut cluster, holder) = revert_while_all_are_down();
     // The node with the entries is there when the others start, but cannot lead alone.
-    cluster.start_node(holder);
+    cluster.spawn_node(holder);
     wait::until_true(MINUTE, "the first node runs", || {
-        cluster.log_of(holder).matches("node started").count() > 1
+        cluster.health(holder).is_some_and(|health| health["reason"] != "the node is starting")
     });
     cluster.start_all();
     let fresh = cluster.add_mount();
@@ -112,12 +113,12 @@ fn after_a_restart_of_all_nodes_one_older_folder_loses_no_synced_name() {
 
 fn start_until_refilled(cluster: &mut Cluster, node: usize) {
     let old = cluster.id(node).to_owned();
-    cluster.start_node(node);
+    cluster.spawn_node(node);
     wait::until_true(3 * MINUTE, "the node is refilled", || {
         if !cluster.runs(node) {
             // As its service manager does.
             cluster.kill_node(node);
-            cluster.start_node(node);
+            cluster.spawn_node(node);
         }
         let status = cluster.json(&["status"]);
         let nodes = status["nodes"].as_array().unwrap();
@@ -147,13 +148,10 @@ fn a_node_that_has_applied_entries_which_the_others_have_lost_is_refilled() {
     cluster.kill_all(true);
     copy(&older, &cluster.data(reverted).join("log"));
     copy(&older.with_extension("state"), &cluster.data(reverted).join("state"));
-    cluster.start_node(lagging);
-    cluster.start_node(reverted);
+    cluster.start_nodes([lagging, reverted]);
     wait::until_true(MINUTE, "they go on without the third node", || {
-        [lagging, reverted].iter().any(|node| {
-            let log = cluster.log_of(*node);
-            log.rsplit("node started").next().unwrap().contains("the reign has begun")
-        })
+        let mut pages = [lagging, reverted].into_iter().filter_map(|node| cluster.health(node));
+        pages.any(|health| health["ministries"][0]["serving"] == true)
     });
     let fresh = cluster.add_mount();
     assert!(!cluster.mount(fresh).join("lost-0").exists(), "only the absent node has it");

@@ -74,7 +74,7 @@ fn one_outdated_node_of_three_revives_the_cluster() {
     refuses(&cluster, &[&ids[2], "--yes"], "nothing to revive");
     cluster.kill_all(false);
     fs::remove_dir_all(cluster.data(0)).unwrap();
-    cluster.start_node(2);
+    cluster.spawn_node(2);
 
     wait::until_true(REVIVES, "the doctor names the command", || {
         cluster.ctl(&["doctor"]).run().out.contains("revive --dry-run")
@@ -92,12 +92,12 @@ fn one_outdated_node_of_three_revives_the_cluster() {
 
     assert!(fs::read(top.join("kept")).unwrap() == content && !top.join("lost").exists());
     assert!(write_synced(&top.join("new"), &content) > lost);
-    cluster.start_node(1);
+    cluster.spawn_node(1);
     assert_eq!(cluster.running(1).wait(REVIVES).expect("the lost node ends").code(), Some(3));
     assert!(cluster.log_of(1).contains("is revoked"));
 
     cluster.kill_node(2);
-    cluster.start_node(2);
+    cluster.start_nodes([2]);
     cluster.add_node();
     cluster.add_node();
     until_three_are_left(&cluster);
@@ -131,7 +131,7 @@ fn a_revived_ministry_reports_the_files_that_are_newer_at_storage() {
         cluster.kill_node(node);
         fs::remove_dir_all(cluster.data(node)).unwrap();
     }
-    cluster.start_node(survivor);
+    cluster.spawn_node(survivor);
     wait::until_true(REVIVES, "the ministry is down", || {
         let advice = cluster.ctl(&["doctor"]).run().out;
         advice.contains("(/) is down") && advice.contains("revive --dry-run")

@@ -122,7 +122,7 @@ fn a_node_that_missed_two_rotations_returns_under_a_president_that_has_joined_si
         (0..cluster.nodes()).all(|node| is_elector(&cluster, node) == late.contains(&node))
             && late.contains(&cluster.president())
     });
-    cluster.start_node(absent);
+    cluster.spawn_node(absent);
     let folder = cluster.data(absent).join("identity");
     wait::until_true(MINUTE, "the node has followed", || trusted(&folder, Role::Node) == hash);
 }
@@ -144,6 +144,7 @@ fn a_machine_that_cannot_save_the_new_authority_stays_outdated() {
     cluster.start_all();
     fs::write(cluster.mount(0).join("file"), "text").unwrap();
     cluster.wait_until_healthy();
+    // Sleep: the president has time to take the reconnected mount for renewed, which would be wrong.
     sleep(Duration::from_secs(2));
     let machines = cluster.json(&["authority", "status"])["machines"].take();
     Program::new("umount").arg(&folder).ok();
@@ -260,7 +261,7 @@ fn after_a_theft_nothing_from_the_stolen_folder_is_admitted() {
         renew(&cluster, folder, Role::Client).args(["--address", &cluster.ports().node(victim)])
     });
     cluster.kill_all(false);
-    cluster.start_node(victim);
+    cluster.spawn_node(victim);
     wait::until_true(MINUTE, "it is not trusted", || {
         renewed.fails().err.contains("another authority")
     });
@@ -294,9 +295,9 @@ fn a_rotation_is_completed_although_the_president_or_all_nodes_die_at_each_step(
             let president = cluster.president();
             cluster.ctl(&["authority", "rotate", "--yes"]).ok();
             rotations += 1;
-            while cluster.ctl(&["events", "--json"]).ok().matches(step).count() < rotations {
-                sleep(Duration::from_millis(10));
-            }
+            wait::until_true(MINUTE, step, || {
+                cluster.ctl(&["events", "--json"]).ok().matches(step).count() >= rotations
+            });
             if kills_all {
                 cluster.kill_all(false)
             } else {
@@ -321,7 +322,7 @@ fn a_cluster_outlives_its_first_authority() {
     let begin_day = |cluster: &mut Cluster, day| {
         (0..3).for_each(|node| cluster.stop_node(node));
         cluster.set_day(day);
-        (0..3).for_each(|node| cluster.start_node(node));
+        (0..3).for_each(|node| cluster.spawn_node(node));
     };
     begin_day(&mut cluster, 3_600);
     let first = cluster.data(0).join("identity");

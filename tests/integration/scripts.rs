@@ -64,8 +64,8 @@ fn up_brings_a_cluster_down_stops_it_and_up_brings_the_same_one_back() {
             until [[ $(page /dashboards/clients) == *'<svg'* ]]; do sleep 0.5; done
             grep kept \"$mount/file\"; [ \"$sum\" = \"$(sha256sum < \"$mount/data\")\" ]
             echo '-- after a crash'; echo synced > \"$mount/more\"; sync \"$mount/more\"
-            kill -9 $(cat \"$state\"/run/node-*.pid) $(pgrep -f \"ministryctl mount $mount\")
-            sleep 0.2
+            all=$(cat \"$state\"/run/node-*.pid; mount_processes); kill -9 $all
+            for id in $all; do while [ -e /proc/$id ]; do sleep 0.05; done; done
             up
             grep kept \"$mount/file\"; grep synced \"$mount/more\"
             [ \"$sum\" = \"$(sha256sum < \"$mount/data\")\" ]
@@ -128,7 +128,7 @@ fn up_and_down_touch_neither_other_files_nor_the_mount_of_another_cluster() {
         mkdir -m 1777 "$state.other"; touch "$state.other/foreign"
         up "${other[@]}" --nodes 3 --port $((port + 10)) --no-mount; down "${other[@]}"
         [ "$(stat -c %a "$state.other"{,/admin/operator.key,/client,/nodes/1} | xargs)" = '1777 600 700 700' ]
-        silent=$(pgrep -f "ministryctl mount $mount")
+        silent=$(mount_processes)
         kill -STOP $silent; down "${other[@]}" --wipe; kill -CONT $silent
         findmnt "$mount"
         exec 3> "$mount/open"; fails_with 'run this again' down --wipe; echo kept >&3; exec 3>&-
@@ -198,7 +198,7 @@ fn umount_fails_if_the_process_dies_with_unsent_changes() {
     let story = r#"
         fails_with 'has died' ctl umount "$mount" --timeout 150s &
         while findmnt -n -t fuse.ministry -o TARGET | grep -Fx "$mount"; do sleep 0.02; done
-        kill -9 $(pgrep -f "ministryctl mount $mount")
+        kill -9 $servers
         wait $!
         # This one has nothing to lose.
         ctl umount "$state/idle" --timeout 150s"#;
@@ -210,6 +210,7 @@ fn with_unsent_changes(story: &str) {
     sandbox::cover_system_folders();
     let before = r#"
         up --nodes 3 --port $port
+        servers=$(mount_processes)
         mkdir "$state/idle"; ctl mount "$state/idle" --identity "$state/client"
         nodes=$(cat "$state"/run/node-*.pid)
         # The change needs no minister if the mount owns the directory at that moment.

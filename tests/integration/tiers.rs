@@ -15,6 +15,21 @@ use crate::{errno, exerciser};
 
 const PLAN: fn() -> Plan = || Plan { nodes: 3, ..Plan::default() };
 
+/// Defines `await_blocked`, which waits until all other threads are blocked in a call, and not on a lock of Python.
+const AWAIT_BLOCKED: &str = r#"
+import pathlib, threading, time
+def await_blocked():
+    for thread in set(threading.enumerate()) - {threading.current_thread()}:
+        wchan = pathlib.Path(f"/proc/{thread.native_id}/wchan")
+        while (function := wchan.read_text()) == "0" or "futex" in function:
+            time.sleep(0.01)  # Sleep: the interval of a poll.
+"#;
+
+/// Returns Python with a script that can call `await_blocked`.
+fn python(script: &str) -> Program {
+    Program::new("python3").args(["-c", &format!("{AWAIT_BLOCKED}{script}")])
+}
+
 fn start() -> (Bucket, Cluster) {
     let bucket = Bucket::start();
     let cluster = bucket.cluster(PLAN());
@@ -245,6 +260,7 @@ fn a_tier_that_fails_keeps_no_other_from_cooling() {
     fs::create_dir(top.join("failing")).unwrap();
     tier(&cluster, "set :/failing other --after 0s --wait").ok();
     bucket.grant("other", "reader");
+    // Sleep: the nodes read the file with the keys again after a second.
     std::thread::sleep(Duration::from_millis(1500));
     write_files(&top.join("failing"), 12);
     write_files(top, 1);
@@ -315,6 +331,7 @@ fn a_bucket_that_can_be_listed_and_refuses_other_requests_is_reported() {
     cool_all(&cluster, "cloud");
     // This user owns no object.
     bucket.grant("cloud", "reader");
+    // Sleep: the nodes read the file with the keys again after a second.
     std::thread::sleep(Duration::from_millis(1500));
     tier(&cluster, "check cloud").fails();
     wait::until_true(PATIENCE, "doctor names the cause", || {
@@ -363,6 +380,7 @@ import mmap, os, sys, time
 def tell(step):
     open(f"{sys.argv[1]}/{step}", "w")
     while os.path.exists(f"{sys.argv[1]}/{step}"):
+        # Sleep: the interval of a poll.
         time.sleep(0.1)
 pages = mmap.mmap(os.open("cold", os.O_RDWR), 0)
 pages[:]
@@ -379,7 +397,7 @@ pages.flush()"#;
     fs::write(top.join("cold"), &bytes).unwrap();
     cool_all(&cluster, "cloud");
     tier(&cluster, "set :/ inherit").ok();
-    let stores = Program::new("python3").args(["-c", STORES]).arg(&scratch).dir(&top);
+    let stores = python(STORES).arg(&scratch).dir(&top);
     let at = |step: &str, act: &mut dyn FnMut()| {
         wait::until_true(PATIENCE, step, || scratch.join(step).exists());
         act();
@@ -414,7 +432,7 @@ places = [0, len(pages) - 1]
 [pages[at] for at in places]
 waiting = threading.Thread(target=os.sendfile, args=(copy, file, edge, 2))
 waiting.start()
-time.sleep(1)
+await_blocked()
 for value in range(1, 7):
     for at in places + [edge]:
         os.pwrite(other, bytes([value]), at)
@@ -425,6 +443,7 @@ for value in range(1, 7):
         fcntl.lockf(file, fcntl.LOCK_UN)
     assert value % 3 == 0 or [pages[at] for at in places] == [value] * 2
     while [pages[at] for at in places] != [value] * 2:
+        # Sleep: the interval of a poll.
         time.sleep(0.1)
 os.pwrite(other, b"more", len(pages))
 assert os.fstat(file).st_size == len(pages) + 4
@@ -451,7 +470,7 @@ assert os.pread(copy, 1, 0) == bytes([value])"#;
         cluster.kill_all(false);
         cluster.start_all();
         bucket.gateway.signal(libc::SIGSTOP);
-        let reads = Program::new("python3").args(["-c", READS]).arg(&other).arg(edge.to_string());
+        let reads = python(READS).arg(&other).arg(edge.to_string());
         let reads = reads.arg(&sign).dir(cluster.mount(number));
         std::thread::scope(|scope| {
             let reading = scope.spawn(|| reads.within(PATIENCE).ok());
@@ -477,9 +496,10 @@ if not os.fork():
 names = [str(number) for number in range(1, 140)]
 for name in names:
     threading.Thread(target=os.sendfile, args=(null, os.open(name, os.O_RDONLY), 0, 1)).start()
-time.sleep(3)
+await_blocked()
 for name in names:
     os.utime(f"{sys.argv[1]}/{name}", (1, 1))
+# Sleep: the mount handles the recalls meanwhile, which must not block the calls below.
 time.sleep(1)
 assert all(os.stat(name).st_mtime == 1 for name in names) and os.stat("0").st_size == len(stored)
 os.mkdir(sys.argv[2])
@@ -494,7 +514,7 @@ os.wait()"#;
     fs::read(top.join("0")).unwrap();
     bucket.gateway.signal(libc::SIGSTOP);
     let sign = cluster.scratch().join("sign");
-    let calls = Program::new("python3").args(["-c", CALLS]).args([&other, &sign]).dir(&top);
+    let calls = python(CALLS).args([&other, &sign]).dir(&top);
     std::thread::scope(|scope| {
         let calling = scope.spawn(|| calls.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "stat works", || sign.exists() || calling.is_finished());
@@ -515,6 +535,7 @@ if not os.fork():
             pages[at] ^= 1
     [pages.flush() for pages in stored]
     os._exit(0)
+# Sleep: the mount handles the stores of the child. It is right at any stage of them.
 time.sleep(2)
 for name in names:
     os.utime(f"{sys.argv[1]}/{name}")
@@ -522,6 +543,7 @@ file, other = os.open("file", os.O_RDONLY), os.open(f"{sys.argv[1]}/file", os.O_
 size, copy = os.fstat(file).st_size, os.memfd_create("copy")
 waiting = threading.Thread(target=os.sendfile, args=(copy, file, 0, size))
 waiting.start()
+# Sleep: the read waits for longer than a session lasts.
 time.sleep(6)
 os.pwrite(other, b"x" * (1 << 20), size)
 assert os.fstat(file).st_size == size + (1 << 20)
@@ -544,7 +566,7 @@ os.wait()"#;
     names.iter().for_each(|name| drop(fs::read(top.join(name)).unwrap()));
     bucket.gateway.signal(libc::SIGSTOP);
     let sign = cluster.scratch().join("sign");
-    let calls = Program::new("python3").args(["-c", CALLS]).args([&other, &sign]).dir(&top);
+    let calls = python(CALLS).args([&other, &sign]).dir(&top);
     std::thread::scope(|scope| {
         let calling = scope.spawn(|| calls.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "it has grown", || sign.exists() || calling.is_finished());
@@ -564,6 +586,7 @@ def send(name):
 sent = ThreadPoolExecutor(len(sizes)).map(send, sizes)
 # The later cuts come just before the bucket returns.
 for half in (0, 1):
+    # Sleep: the cuts meet reads that have waited for different times.
     time.sleep(2)
     for name in list(sizes)[half::2]:
         os.truncate(f"{sys.argv[1]}/{name}", sizes[name])
@@ -577,7 +600,7 @@ print([(sizes[name], count) for name, count in sent if count != sizes[name]])"#;
     cool_all(&cluster, "cloud");
     bucket.gateway.signal(libc::SIGSTOP);
     let sign = cluster.scratch().join("sign");
-    let sends = Program::new("python3").args(["-c", SENDS]).args([&other, &sign]).dir(&top);
+    let sends = python(SENDS).args([&other, &sign]).dir(&top);
     std::thread::scope(|scope| {
         let sending = scope.spawn(|| sends.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "they are cut", || sign.exists() || sending.is_finished());
@@ -628,7 +651,7 @@ for name in os.listdir():
     cool_all(&cluster, "cloud");
     tier(&cluster, "set :/ inherit").ok();
     write(10..11, 100);
-    let stores = Program::new("python3").args(["-c", STORES]).arg(&other);
+    let stores = python(STORES).arg(&other);
     let ended = stores.arg(bucket.gateway.id().to_string()).dir(&top).within(PATIENCE).run();
     bucket.gateway.signal(libc::SIGCONT);
     assert!(ended.status.success(), "{ended:?}");
@@ -645,12 +668,13 @@ file, other = os.open("file", os.O_RDWR), os.open(f"{sys.argv[1]}/file", os.O_RD
 size, found = os.fstat(file).st_size, []
 pages = libc.mmap(0, size + 99, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, 0)
 threading.Thread(target=os.sendfile, args=(null, file, 0, 1)).start()
-time.sleep(1)
+await_blocked()
 for at in range(size, size + 32, 4):
     os.pwrite(other, b"more", at)
     if at % 8:
         assert os.pread(file, 9, at) == b"more"
     while at % 8 == 0 and ctypes.string_at(pages + at, 4) != b"more":
+        # Sleep: the interval of a poll.
         time.sleep(0.001)
     ctypes.memmove(pages + at, b"mine", 4)
     assert libc.msync(ctypes.c_long(pages + at - at % mmap.PAGESIZE), 1, 4) == 0
@@ -666,7 +690,7 @@ assert found == [b"mine"] * 8, found"#;
     file.write_all_at(b"tail", 64 * SEGMENT as u64).and_then(|()| file.sync_all()).unwrap();
     bucket.gateway.signal(libc::SIGSTOP);
     let sign = cluster.scratch().join("sign");
-    let stores = Program::new("python3").args(["-c", STORES]).args([&other, &sign]).dir(&top);
+    let stores = python(STORES).args([&other, &sign]).dir(&top);
     std::thread::scope(|scope| {
         let storing = scope.spawn(|| stores.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "all is stored", || sign.exists() || storing.is_finished());
@@ -695,12 +719,7 @@ for _ in range(30):
     let (top, other) = (cluster.mount(0).to_owned(), uncached(&mut cluster));
     write_files(&top, 1);
     cool_all(&cluster, "cloud");
-    Program::new("python3")
-        .args(["-c", ROUNDS])
-        .arg(other.join("0"))
-        .dir(&top)
-        .within(PATIENCE)
-        .ok();
+    python(ROUNDS).arg(other.join("0")).dir(&top).within(PATIENCE).ok();
 }
 
 #[test]
@@ -713,16 +732,18 @@ hot = mmap.mmap(os.open("hot", os.O_RDONLY), 0, prot=mmap.PROT_READ)
 assert hot[0] == 0
 for name in range(20):
     threading.Thread(target=os.sendfile, args=(null, os.open(str(name), os.O_RDONLY), 0, 1)).start()
-time.sleep(2)
+await_blocked()
 for name in range(2, 20):
     os.chmod(f"{other}/{name}", 0o600)
 os.pwrite(os.open(f"{other}/hot", os.O_WRONLY | os.O_SYNC), b"\1", 0)
 while hot[0] == 0:
+    # Sleep: the interval of a poll.
     time.sleep(0.1)
 assert os.stat("2").st_mode & 0o777 == 0o600
 subprocess.run("cp /bin/true 1", shell=True, check=True)
 fio = subprocess.Popen("fio --name=n --filename=.snapshots/s/0 --readonly --rw=randread --direct=1 --ioengine=libaio "
                        "--bs=512 --iodepth=300 --io_size=150k", shell=True)
+# Sleep: fio fills its queue meanwhile. The program must run at any stage of that.
 time.sleep(3)
 subprocess.run("set -e; cp /bin/true program; ./program", shell=True, check=True)
 assert fio.poll() is None
@@ -737,7 +758,7 @@ assert fio.wait() == 0"#;
     fs::write(top.join("hot"), [0; SEGMENT]).unwrap();
     bucket.gateway.signal(libc::SIGSTOP);
     let sign = cluster.scratch().join("sign");
-    let reads = Program::new("python3").args(["-c", READS]).args([&other, &sign]).dir(&top);
+    let reads = python(READS).args([&other, &sign]).dir(&top);
     std::thread::scope(|scope| {
         scope.spawn(|| reads.within(PATIENCE).ok());
         wait::until_true(PATIENCE, "hot files work", || sign.exists());
@@ -820,13 +841,14 @@ fn the_beat_of_a_clone_stops_all_deletions_until_a_claim() {
     Program::script("rm 0 1").dir(cluster.mount(0)).ok();
     wait::until_true(PATIENCE, "garbage", || status(&cluster)["garbage_bytes"] == 2 * SEGMENT);
     write_files(cluster.mount(0), 1);
-    let beats = bucket.list("/beats/");
-    std::thread::sleep(Duration::from_secs(5));
+    // Without the pause, garbage would stay for two beats. They go on, because the clone must notice this cluster too.
+    for _ in 0..4 {
+        let beats = bucket.list("/beats/");
+        wait::until_true(PATIENCE, "a beat", || {
+            bucket.list("/beats/").iter().any(|of| !beats.contains(of))
+        });
+    }
     assert_eq!(bucket.list("/pieces/").len(), 2);
-    // The clone must notice this cluster too.
-    wait::until_true(PATIENCE, "a beat", || {
-        bucket.list("/beats/").iter().any(|of| !beats.contains(of))
-    });
     fs::remove_file(cluster.mount(0).join("0")).unwrap();
     assert!(cluster.ctl(&["doctor"]).ok().contains("ministryctl tier claim cloud"));
     tier(&cluster, "claim cloud").ok();
@@ -873,6 +895,7 @@ $((200 * ROUND))" ]]"#;
                 while !fsx.is_finished() {
                     let said = cluster.ctl(&["where", &path]).run().out;
                     has_cooled |= said.contains("in the tier") && !fsx.is_finished();
+                    // Sleep: the interval of a poll.
                     std::thread::sleep(Duration::from_millis(500));
                 }
                 fsx.join().unwrap();

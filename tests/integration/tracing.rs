@@ -77,6 +77,8 @@ fn a_slow_call_is_logged_with_what_it_waited_for() {
     assert!(!path.exists());
     (0..3).for_each(|node| cluster.pause_node(node));
     let call = std::thread::spawn(move || path.exists());
+    wait::until_a_call_waits(std::process::id());
+    // Sleep: this makes the call slow.
     std::thread::sleep(Duration::from_millis(1500));
     (0..3).for_each(|node| cluster.resume_node(node));
     assert!(!call.join().unwrap());

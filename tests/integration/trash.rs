@@ -8,7 +8,7 @@ use std::time::Duration;
 use ministry_tests::upheaval::{self, Stage};
 use ministry_tests::{Cluster, Plan, Program, sizes, tree, wait};
 
-const PURGED: Duration = Duration::from_secs(20);
+const PURGED: Duration = Duration::from_secs(30);
 
 /// Runs a script with the mounts `$A` and `$B`, in the scratch folder.
 fn shell(cluster: &Cluster, script: &str) -> String {

@@ -105,6 +105,7 @@ database = sqlite3.connect(sys.argv[1], isolation_level=None)
 for number in itertools.count(1):
     database.execute("insert into rows values (?)", (number,))
     print(number)
+    # Sleep: this paces the load.
     time.sleep(0.01)
 PYTHON
 writer=$!

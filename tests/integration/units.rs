@@ -107,7 +107,7 @@ fn the_mount_unit_is_ready_once_mounted_and_its_bare_directory_takes_no_files() 
     let mut mount = spawner.start(command, &cluster.top().join("log/unit.log"));
     assert_eq!(errno(write()), libc::EPERM, "while it waits for the cluster");
 
-    (0..cluster.nodes()).for_each(|node| cluster.start_node(node));
+    cluster.start_nodes(0..cluster.nodes());
     let mut message = [0; 64];
     let length = systemd.recv(&mut message).expect("the mount reports that it is ready");
     assert_eq!(&message[..length], b"READY=1\n");

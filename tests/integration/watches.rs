@@ -45,6 +45,7 @@ fn write(mount: &Path, name: &str, count: u64, is_over: &AtomicBool) -> Changes 
             add(&mut made, kind, path);
         }
         if 3 * round >= count {
+            // Sleep: this paces the load.
             sleep(PAUSE);
         }
     }
@@ -112,6 +113,7 @@ fn a_watcher_that_is_killed_and_resumed_misses_nothing() {
                 wait::until_true(MINUTE, "the watcher reports", || {
                     fs::metadata(&log).unwrap().len() > before || is_written()
                 });
+                // Sleep: this chooses the moment of the fault.
                 sleep(LIFE);
                 watcher.kill();
             }

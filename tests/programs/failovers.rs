@@ -42,11 +42,13 @@ fn git_make_fsx_fio_and_pgbench_see_no_error_in_failovers() {
             });
         }
         for round in 0..size("MINISTRY_FAILOVERS", 2, 10) as usize {
+            // Sleep: this chooses the moment of the fault.
             std::thread::sleep(Duration::from_secs(1));
             // Each node is master of some placement groups.
             let node =
                 if round % 2 == 0 { cluster.minister(1) } else { round / 2 % cluster.nodes() };
             cluster.kill_node(node);
+            // Sleep: this is the duration of the fault.
             std::thread::sleep(Duration::from_secs(2));
             cluster.start_node(node);
             cluster.wait_until_healthy();

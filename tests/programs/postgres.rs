@@ -2,11 +2,11 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use ministry_tests::sizes::{is_long, size};
-use ministry_tests::{Cluster, Program};
+use ministry_tests::{Cluster, Program, wait};
 
 use crate::postgres_server::Server;
 use crate::{MINUTE, healthy};
@@ -27,14 +27,14 @@ fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
     let mut next = [1; WRITERS as usize];
     for round in 0..size("MINISTRY_ROUNDS", 1, 20) {
         let before: u64 = next.iter().sum();
-        let killed = AtomicBool::new(false);
+        let (killed, commits) = (AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
             let load = pgbench(&server, 600);
             scope.spawn(move || load.run());
             for (writer, next) in next.iter_mut().enumerate() {
                 let mut connection = server.connect().unwrap();
                 let record = record.join(format!("writer-{writer}"));
-                let killed = &killed;
+                let (killed, commits) = (&killed, &commits);
                 scope.spawn(move || {
                     let base = writer as u64 * STRIDE;
                     // Until the server is killed, which causes an error.
@@ -43,10 +43,17 @@ fn postgres_serves_pgbench_and_keeps_every_acknowledged_commit_when_killed() {
                         let file = std::fs::File::options().create(true).append(true).open(&record);
                         writeln!(file.unwrap(), "{}", base + *next).unwrap();
                         *next += 1;
+                        commits.fetch_add(1, Ordering::Relaxed);
                     }
                     assert!(killed.load(Ordering::Acquire), "an error before the kill");
                 });
             }
+            // This must not panic, because only the kill ends the writers.
+            let began = Instant::now();
+            wait::until_true(2 * MINUTE, "the writers commit", || {
+                commits.load(Ordering::Relaxed) > 20 || began.elapsed() > MINUTE
+            });
+            // Sleep: this chooses the moment of the fault.
             std::thread::sleep(Duration::from_secs(6) + Duration::from_millis(370) * round as u32);
             killed.store(true, Ordering::Release);
             println!("round {round}: {} processes killed with their server", server.kill());
@@ -83,8 +90,10 @@ fn postgres_recovers_from_each_snapshot_under_pgbench() {
     let running = std::thread::spawn(move || load.run());
     let mut bounds = Vec::new();
     for number in 0..size("MINISTRY_SNAPSHOTS", 2, 20) {
-        std::thread::sleep(Duration::from_secs(2));
-        let before = transfers();
+        let last = transfers();
+        let before = wait::until(MINUTE, "pgbench goes on", || {
+            Some(transfers()).filter(|now| *now > last + 10 * WRITERS)
+        });
         cluster.json(&["snapshot", "create", "/postgres", &number.to_string()]);
         bounds.push(before..=transfers() + WRITERS);
     }

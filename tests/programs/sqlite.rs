@@ -96,7 +96,7 @@ fn kill_a_writer(database: &Path, scratch: &Path) {
         assert!(process.ended().is_none(), "{}", printed());
         printed().lines().count() > 20
     });
-    // At a moment within a transaction.
+    // Sleep: the kill comes at a moment within a transaction.
     std::thread::sleep(Duration::from_millis(13));
     process.kill();
     let printed = printed();

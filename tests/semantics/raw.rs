@@ -557,5 +557,6 @@ pub fn signals_interrupt() {
 
 /// Sleeps. File times may be as coarse as a tick of the kernel's clock.
 pub fn pause(milliseconds: u64) {
+    // Sleep: the kernel's clock must advance.
     std::thread::sleep(Duration::from_millis(milliseconds));
 }

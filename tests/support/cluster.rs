@@ -4,8 +4,9 @@
 //! also when the test panics; then the last lines of all logs are printed. With `MINISTRY_KEEP=1`
 //! the folder is kept.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -23,6 +24,8 @@ use crate::{Ended, Program, fake_clock, needs, sandbox, sizes, threads, wait};
 
 /// Timeout until the cluster serves. It takes less than a second on an idle machine.
 const SERVING: Duration = Duration::from_secs(60);
+/// Timeout of one request for a page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Only what is written takes memory.
 const LIGHT_DISK_BYTES: u64 = 16 << 30;
 /// Lines printed of each log when a test fails.
@@ -129,6 +132,26 @@ pub fn tool(name: &str) -> PathBuf {
     installed.filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
+/// Returns the whole HTTP response for a path.
+fn request(mut stream: TcpStream, path: &str) -> io::Result<String> {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    io::read_to_string(stream)
+}
+
+fn page_at(address: &str, path: &str) -> String {
+    let stream =
+        wait::until(SERVING, "the process serves its pages", || TcpStream::connect(address).ok());
+    request(stream, path).expect("an answer")
+}
+
+/// Returns a counter of the node or mount with this address, or 0 if it does not exist yet.
+pub fn metric_at(address: &str, name: &str) -> f64 {
+    let text = page_at(address, "/metrics");
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    value.unwrap_or(0.0)
+}
+
 impl Cluster {
     /// Starts a cluster with five nodes and one mount.
     pub fn start() -> Cluster {
@@ -231,7 +254,7 @@ impl Cluster {
     fn found(&mut self, nodes: usize) {
         let flags = self.node_flags(0);
         self.ctl(&["network", "create"]).args(flags).args(["--nodes", &nodes.to_string()]).ok();
-        self.start_node(0);
+        self.spawn_node(0);
     }
 
     fn join_nodes(&mut self, nodes: usize) {
@@ -255,7 +278,7 @@ impl Cluster {
             }
         });
         for node in 1..nodes {
-            self.start_node(node);
+            self.spawn_node(node);
         }
     }
 
@@ -412,7 +435,7 @@ impl Cluster {
 
     /// The number of the president. Waits until there is one.
     pub fn president(&self) -> usize {
-        let president = wait::until(Duration::from_secs(20), "a president", || {
+        let president = wait::until(SERVING, "a president", || {
             self.json(&["status"])["president"].as_str().map(str::to_owned)
         });
         self.node_of(&president)
@@ -453,7 +476,7 @@ impl Cluster {
         let node = self.nodes.len();
         let token = self.ctl(&["invite", "--node"]).ok();
         self.ministryd(&["join", token.trim()]).args(self.node_flags(node)).ok();
-        self.start_node(node);
+        self.spawn_node(node);
         wait::until_true(SERVING, "the new node is registered", || {
             self.ctl(&["status", "--json"]).run().out.contains(self.id(node))
         });
@@ -462,21 +485,54 @@ impl Cluster {
 
     /// Returns a node's whole HTTP response for a path. Waits for a node that has just been started.
     pub fn page(&self, node: usize, path: &str) -> String {
-        let mut stream = wait::until(SERVING, "the node serves its pages", || {
-            TcpStream::connect(&self.addresses(node)[1]).ok()
-        });
-        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).expect("a request");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("an answer");
-        text
+        page_at(&self.addresses(node)[1], path)
+    }
+
+    /// Returns the page `/health` of a node, or `None` if the node does not answer.
+    pub fn health(&self, node: usize) -> Option<Value> {
+        // The folder of a fixture has its own ports.
+        let settings = std::fs::read_to_string(self.data(node).join("ministryd.toml"));
+        let settings: toml::Table = settings.expect("the node has settings").parse().expect("TOML");
+        let address = settings["metrics"].as_str()?.to_socket_addrs().ok()?.next()?;
+        let stream = TcpStream::connect_timeout(&address, PAGE_TIMEOUT).ok()?;
+        stream.set_read_timeout(Some(PAGE_TIMEOUT)).ok()?;
+        serde_json::from_str(request(stream, "/health").ok()?.split_once("\r\n\r\n")?.1).ok()
     }
 
     /// Returns a counter of a node, or 0 if it does not exist yet.
     pub fn metric(&self, node: usize, name: &str) -> f64 {
-        let text = self.page(node, "/metrics");
-        let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-        value.unwrap_or(0.0)
+        metric_at(&self.addresses(node)[1], name)
+    }
+
+    /// Returns the sum of a counter over the started nodes. None of them may be paused.
+    pub fn metric_sum(&self, name: &str) -> f64 {
+        self.started().map(|node| self.metric(node, name)).sum()
+    }
+
+    /// Waits until each started node has applied all entries of its logs that any node has applied by now.
+    pub fn wait_until_applied(&self) {
+        let indexes = |node| -> BTreeMap<String, u64> {
+            let index = |line: &str| {
+                let (group, index) =
+                    line.strip_prefix("ministry_raft_applied_index")?.split_once(' ')?;
+                Some((group.to_owned(), index.parse().expect("an index")))
+            };
+            self.page(node, "/metrics").lines().filter_map(index).collect()
+        };
+        let goals = Vec::from_iter(self.started().flat_map(indexes));
+        assert!(!goals.is_empty(), "the nodes show their indexes");
+        wait::until_true(SERVING, "all nodes have applied their logs", || {
+            self.started().map(indexes).all(|own| {
+                goals.iter().all(|(group, goal)| own.get(group).is_none_or(|index| index >= goal))
+            })
+        });
+    }
+
+    /// Waits until no client has the right to write a file. Only then do other clients cache its data.
+    pub fn wait_until_write_rights_end(&self) {
+        wait::until_true(SERVING, "all write rights are returned", || {
+            self.metric_sum("ministry_minister_written_files") == 0.0
+        });
     }
 
     /// Changes a setting of a node, for its next start.
@@ -520,24 +576,57 @@ impl Cluster {
         programs.clone_into(&mut self.binaries);
     }
 
-    /// Starts a node that is not running.
+    /// Starts a node that is not running, and waits until it serves: it is registered and knows the president.
+    ///
+    /// A node cannot serve without a majority. So this does not wait unless most nodes are already started;
+    /// [`Cluster::start_nodes`] always does.
     pub fn start_node(&mut self, node: usize) {
         self.start_node_with(node, &self.binaries.join("ministryd"), &[]);
+    }
+
+    /// As [`Cluster::start_node`], with another program or further flags.
+    pub fn start_node_with(&mut self, node: usize, program: &Path, flags: &[&str]) {
+        let folders = std::fs::read_dir(self.top.join("nodes")).expect("our folder").count();
+        let has_majority = 2 * self.started().count() > folders;
+        self.spawn_node_with(node, program, flags);
+        if has_majority {
+            self.wait_until_node_serves(node);
+        }
+    }
+
+    /// Starts nodes together, and waits until each of them serves.
+    pub fn start_nodes(&mut self, nodes: impl IntoIterator<Item = usize>) {
+        let nodes = Vec::from_iter(nodes);
+        nodes.iter().for_each(|node| self.spawn_node(*node));
+        nodes.iter().for_each(|node| self.wait_until_node_serves(*node));
+    }
+
+    fn wait_until_node_serves(&mut self, node: usize) {
+        wait::until_true(SERVING, &format!("node {node} serves"), || {
+            assert!(self.runs(node), "node {node} has ended instead of serving");
+            self.health(node).is_some_and(|health| health["healthy"] == true)
+        });
+    }
+
+    /// Returns the nodes that were started, and not killed or stopped since.
+    fn started(&self) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].process.is_some())
     }
 
     /// Starts a node again, and waits until the cluster is healthy with it. After a short stop, the status alone does not
     /// tell that: the president may not have missed the node yet.
     pub fn bring_back(&mut self, node: usize) {
-        let registrations =
-            |of: &Cluster| of.log_of(node).matches("this node is registered").count();
-        let before = registrations(self);
-        self.start_node(node);
-        wait::until_true(SERVING, "the node is back", || registrations(self) > before);
+        self.start_nodes([node]);
         self.wait_until_healthy();
     }
 
-    /// As [`Cluster::start_node`], with another program or further flags.
-    pub fn start_node_with(&mut self, node: usize, program: &Path, flags: &[&str]) {
+    /// Starts the process of a node without waiting: for a node that cannot serve yet, or that must end.
+    pub fn spawn_node(&mut self, node: usize) {
+        self.spawn_node_with(node, &self.binaries.join("ministryd"), &[]);
+    }
+
+    /// As [`Cluster::spawn_node`], with another program or further flags.
+    pub fn spawn_node_with(&mut self, node: usize, program: &Path, flags: &[&str]) {
         self.settings.iter().for_each(|(name, value)| self.set(node, name, value));
         let mut command = Command::new(program);
         command.arg("run").arg("--data").arg(self.data(node)).args(flags);
@@ -566,7 +655,7 @@ impl Cluster {
     /// Stops a node with SIGTERM.
     pub fn stop_node(&mut self, node: usize) {
         if let Some(mut process) = self.nodes[node].process.take() {
-            let status = process.stop(Duration::from_secs(20));
+            let status = process.stop(SERVING);
             let status = status.unwrap_or_else(|| panic!("node {node} does not stop"));
             assert!(status.success(), "node {node}: {status}");
         }
@@ -619,13 +708,10 @@ impl Cluster {
         }
     }
 
-    /// Starts every node that is not running, and waits until the cluster serves.
+    /// Starts every node that is not running, and waits until these nodes and all ministries serve.
     pub fn start_all(&mut self) {
-        for node in 0..self.nodes.len() {
-            if self.nodes[node].process.is_none() {
-                self.start_node(node);
-            }
-        }
+        let absent = (0..self.nodes.len()).filter(|node| self.nodes[*node].process.is_none());
+        self.start_nodes(Vec::from_iter(absent));
         self.wait_until_serving();
     }
 

@@ -310,6 +310,7 @@ impl Writer {
             self.pending = None;
             apply(&change, &mut self.files);
             signs.done[number].fetch_add(1, Ordering::SeqCst);
+            // Sleep: this paces the load.
             std::thread::sleep(Duration::from_millis(signs.rest_ms.load(Ordering::SeqCst)));
         }
     }

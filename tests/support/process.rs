@@ -127,6 +127,7 @@ impl Process {
         let (began, stat) = (Instant::now(), format!("/proc/{}/stat", self.id()));
         let runs = || std::fs::read_to_string(&stat).is_ok_and(|line| !line.contains(") T "));
         while runs() && began.elapsed() < Duration::from_secs(1) {
+            // Sleep: the interval of a poll.
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -143,6 +144,7 @@ impl Process {
             if let Some(status) = self.ended() {
                 return Some(status);
             }
+            // Sleep: the interval of a poll.
             std::thread::sleep(Duration::from_millis(2));
         }
         self.ended()

@@ -28,6 +28,14 @@ fails_with() {
 }
 "#;
 
+/// Prints the ids of all processes that serve mounts. Only an isolated script may ask, because it sees no others.
+const MOUNT_PROCESSES: &str = r#"
+mount_processes() {
+    [[ $$ == 1 ]] || return
+    { find /proc/[0-9]*/fd -lname /dev/fuse 2>/dev/null || true; } | cut -d / -f 3 | sort -u | grep .
+}
+"#;
+
 /// A program to run.
 #[derive(Debug, Clone)]
 pub struct Program {
@@ -63,10 +71,10 @@ impl Program {
     }
 
     /// Creates a `bash` script that stops at the first error, also within `$(…)`. It can use
-    /// `fails COMMAND…` and `fails_with MESSAGE COMMAND…`.
+    /// `fails COMMAND…`, `fails_with MESSAGE COMMAND…` and, if it is isolated, `mount_processes`.
     pub fn script(text: &str) -> Program {
         let shell = Program::new("bash").args(["-euo", "pipefail", "-O", "inherit_errexit", "-c"]);
-        shell.arg(format!("{ASSERTIONS}{text}"))
+        shell.arg(format!("{ASSERTIONS}{MOUNT_PROCESSES}{text}"))
     }
 
     /// Runs the program in new mount and process namespaces, so that its mounts and background
@@ -144,6 +152,7 @@ impl Program {
                     self.deadline
                 );
             }
+            // Sleep: the interval of a poll.
             std::thread::sleep(Duration::from_millis(if began.elapsed().as_millis() < 100 {
                 1
             } else {

@@ -27,6 +27,7 @@ impl Stalls {
                 let mut mine = 0;
                 while !stop.load(Ordering::Relaxed) {
                     let began = Instant::now();
+                    // Sleep: a late awakening shows a stall.
                     std::thread::sleep(TICK);
                     let late = began.elapsed().saturating_sub(TICK);
                     if late > STALL_MIN {
@@ -42,6 +43,16 @@ impl Stalls {
     /// Returns how long the machine has stood still since the beginning.
     pub fn total(&self) -> Duration {
         Duration::from_nanos(self.total.load(Ordering::Relaxed))
+    }
+
+    /// Requires that something took less than `limit`, plus the time for which the machine has stood still.
+    #[track_caller]
+    pub fn assert_below(&self, took: Duration, limit: Duration, what: &str) {
+        let stalls = self.total();
+        assert!(
+            took < limit + stalls,
+            "{what} took {took:?}, with {limit:?} allowed and {stalls:?} of stalls"
+        );
     }
 }
 

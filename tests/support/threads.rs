@@ -8,9 +8,8 @@ use std::process::Command;
 pub(crate) const VARIABLE: &str = "TOKIO_WORKER_THREADS";
 /// The worker threads on a server with 16 cores.
 pub const MANY: usize = 8;
-/// The modules whose tests measure time or memory, or count requests.
-const MEASURING: [&str; 8] =
-    ["budgets", "cache_size", "links", "listing", "one_node", "overload", "pauses", "recalls"];
+/// The timed tests keep the threads that the programs choose.
+const TIMED: &str = include_str!("../timed");
 
 /// Returns the number for the calling test, or `None` to leave the choice to the programs.
 pub(crate) fn of_this_test() -> Option<usize> {
@@ -27,8 +26,9 @@ pub(crate) fn set_workers(command: &mut Command, count: usize) {
 }
 
 fn has_many(test: &str) -> bool {
-    let measures = test.split_once("::").is_some_and(|(module, _)| MEASURING.contains(&module));
-    !measures && crate::tree::sum(test.as_bytes()).count_ones() % 2 == 1
+    let mut timed = TIMED.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    !timed.any(|start| test.starts_with(start))
+        && crate::tree::sum(test.as_bytes()).count_ones() % 2 == 1
 }
 
 #[cfg(test)]
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn half_of_the_tests_that_do_not_measure_have_many_threads() {
+    fn half_of_the_tests_that_are_not_timed_have_many_threads() {
         let count = |module| (0..1000).filter(|n| has_many(&format!("{module}::t{n}"))).count();
         assert!((400..600).contains(&count("names")));
         assert_eq!(count("budgets"), 0);

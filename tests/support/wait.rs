@@ -14,6 +14,7 @@ pub fn until<T>(within: Duration, what: &str, mut look: impl FnMut() -> Option<T
             return found;
         }
         assert!(began.elapsed() < within, "waited {within:?} in vain: {what}");
+        // Sleep: the interval of a poll.
         std::thread::sleep((began.elapsed() / 8).clamp(LOOK_MIN, LOOK_MAX));
     }
 }
@@ -21,6 +22,19 @@ pub fn until<T>(within: Duration, what: &str, mut look: impl FnMut() -> Option<T
 /// As [`until`], for a condition.
 pub fn until_true(within: Duration, what: &str, mut look: impl FnMut() -> bool) {
     until(within, what, || look().then_some(()));
+}
+
+/// Waits until a thread of a process is blocked in a call that a mount has yet to answer.
+pub fn until_a_call_waits(process: u32) {
+    let waits = |task: std::fs::DirEntry| {
+        // The kernel's function in which the thread sleeps.
+        let function = std::fs::read_to_string(task.path().join("wchan")).unwrap_or_default();
+        function.starts_with("request_wait_answer") || function.contains("fuse")
+    };
+    until_true(Duration::from_secs(60), "a call waits for a mount", || {
+        let tasks = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process runs");
+        tasks.flatten().any(waits)
+    });
 }
 
 #[cfg(test)]

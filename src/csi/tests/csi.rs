@@ -465,9 +465,10 @@ fn a_mount_that_does_not_answer_holds_up_no_call_of_the_kubelet() {
         let repeated = scope.spawn(|| driver.publish(VOLUME, "one", false));
         let deadline = std::time::Instant::now() + MINUTE / 2;
         let has_answered = || repeated.is_finished() && asked.iter().all(|call| call.is_finished());
-        while !has_answered() && std::time::Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        // It must not panic while the worker is stopped.
+        wait::until_true(MINUTE, "the calls end", || {
+            has_answered() || std::time::Instant::now() >= deadline
+        });
         let has_answered = has_answered();
         machine.shell("kill -CONT $(worker)");
         assert!(has_answered && asked.into_iter().all(|call| call.join().unwrap().abnormal));

@@ -13,6 +13,7 @@ pub fn kill(scene: &Scene, random: &mut SmallRng) -> bool {
     cluster.assert_all_run();
     scene.note(&format!("killing node {node}"));
     cluster.kill_node(node);
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(Duration::from_millis(random.random_range(0..8_000)));
     cluster.bring_back(node);
     scene.note("healthy");
@@ -24,6 +25,7 @@ pub fn pause(scene: &Scene, random: &mut SmallRng) -> bool {
     let mut cluster = scene.cluster.lock();
     scene.note(&format!("pausing node {SURVIVOR}"));
     cluster.pause_node(SURVIVOR);
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(Duration::from_millis(random.random_range(2_000..4_000)));
     cluster.resume_node(SURVIVOR);
     cluster.wait_until_healthy();
@@ -37,6 +39,7 @@ pub fn outage(scene: &Scene, random: &mut SmallRng) -> bool {
     let mut cluster = scene.cluster.lock();
     scene.note("pausing all nodes");
     (0..NODES).for_each(|node| cluster.pause_node(node));
+    // Sleep: this is the duration of the fault.
     std::thread::sleep(Duration::from_millis(random.random_range(6_000..12_000)));
     (0..NODES).for_each(|node| cluster.resume_node(node));
     cluster.wait_until_healthy();

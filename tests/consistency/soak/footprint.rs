@@ -49,6 +49,7 @@ impl Footprint {
         let mut mean = Footprint::default();
         for _ in 0..log_mib {
             log_one_mib();
+            // Sleep: this spreads the samples over the cycles of the logs and buffers.
             std::thread::sleep(SAMPLE_INTERVAL);
             for (name, value) in Footprint::sample(cluster).0 {
                 mean.add(name, value / log_mib as f64);

@@ -153,6 +153,7 @@ impl Period {
             && (Instant::now() < self.end || self.actions_left.load(Relaxed) > 0)
         {
             let Some(left) = pause.checked_sub(began.elapsed()) else { return true };
+            // Sleep: this is the pause between two actions of a lane.
             std::thread::sleep(left.min(Duration::from_secs(1)));
         }
         false

@@ -20,7 +20,7 @@ fn the_last_node_to_stop_loses_its_objects_and_another_returns_late() {
     for object in scene.files().flat_map(|file| scene.save(file)) {
         fs::remove_file(object.0).unwrap();
     }
-    [BAD, early].into_iter().for_each(|node| scene.cluster.start_node(node));
+    scene.cluster.start_nodes([BAD, early]);
     scene.cluster.wait_until_serving();
     // The president waits 30 s for the third node, and the master then waits as long again.
     wait::until_true(3 * MINUTE, "two nodes go on", || {
@@ -128,8 +128,8 @@ fn a_node_refuses_the_store_of_another_cluster() {
     let mut scene = with_the_store_of_an_earlier_cluster();
     let processes = scene.cluster.data(BAD).join("chunks/processes");
     let before = fs::read(&processes).unwrap();
-    scene.cluster.start_node(BAD);
-    let ended = scene.cluster.running(BAD).wait(MINUTE / 3).expect("the node ends");
+    scene.cluster.spawn_node(BAD);
+    let ended = scene.cluster.running(BAD).wait(MINUTE).expect("the node ends");
     let log = scene.cluster.log_of(BAD);
     let error = log.lines().last().unwrap();
     assert!(!ended.success() && error.contains("chunks") && error.contains("cluster"), "{log}");

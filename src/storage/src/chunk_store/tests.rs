@@ -480,49 +480,6 @@ fn nonsense_is_refused() {
     assert!(invalid(store.read(OBJECT, 0, 1 << 30, &[]).map(|_| ())));
 }
 
-/// Run manually. Measures the overhead of the store compared with plain reads and writes.
-#[test]
-#[ignore = "a measurement, not a check"]
-fn measure_streams() {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = Arc::new(RealDisk::new(folder.path()));
-    let store = ChunkStore::open(disk.clone(), OPTIONS).unwrap();
-    let data = pattern(1 << 20, 1);
-    let sums = crcs(0, &data);
-    let count = 512u64;
-    let plain = disk.open("plain", true).unwrap().unwrap();
-    let timed = |what: &str, call: &mut dyn FnMut(u64)| {
-        let begun = Instant::now();
-        (0..count).for_each(call);
-        println!("{what}: {:.0} MiB/s", count as f64 / begun.elapsed().as_secs_f64());
-    };
-    for round in 0..3 {
-        println!("round {round}");
-        timed("plain write", &mut |n| plain.write_at(&data, n << 20).unwrap());
-        timed("store write", &mut |n| {
-            store.write(OBJECT, n << 20, &data, Some(&sums), &[]).map(drop).unwrap();
-        });
-        timed("plain read", &mut |n| {
-            let mut buffer = Vec::new();
-            plain.read_into(&mut buffer, n << 20, 1 << 20).unwrap();
-            std::hint::black_box(&buffer);
-        });
-        timed("store read", &mut |n| {
-            let out = store.read(OBJECT, n << 20, 1 << 20, &[]).unwrap();
-            std::hint::black_box(out);
-        });
-        timed("crc32c", &mut |_| drop(std::hint::black_box(crcs(0, &data))));
-        timed("store write of 4 KiB, in thousands", &mut |n| {
-            for at in 0..1000 {
-                let offset = ((n * 1000 + at) * 7919 % (count * 256)) * BLOCK;
-                store.write(OBJECT, offset, &data[..4096], None, &[]).unwrap();
-            }
-        });
-    }
-    plain.sync().unwrap();
-    store.close().unwrap();
-}
-
 #[test]
 fn only_the_former_content_is_confirmed_as_a_copy_of_a_damaged_block() {
     let disk = MemoryDisk::default();
