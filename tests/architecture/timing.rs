@@ -43,7 +43,7 @@ fn unexplained(code: &str) -> Vec<usize> {
 #[test]
 fn each_sleep_gives_its_reason() {
     let files = Program::script("find tests src/csi/tests -name '*.rs' -o -name '*.py'");
-    let files = files.dir(root()).ok();
+    let files = files.dir(&root()).ok();
     let is_checked = |file: &&str| !EXEMPT.iter().any(|folder| Path::new(file).starts_with(folder));
     let files = Vec::from_iter(files.lines().filter(is_checked));
     assert!(files.len() > 100, "the sources were found");

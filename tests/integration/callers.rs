@@ -120,7 +120,7 @@ mkdir -p "$blind" queue; touch queue/{1,2,3}
 unshare --pid --fork --kill-child --mount-proc "$ctl" mount "$blind" -o cache=none --foreground --identity "$identity" &
 outer=$!; trap 'cd /; kill -KILL $outer; wait' EXIT
 until cd "/proc/$outer/root/$blind/queue" 2>/dev/null; do sleep 0.05; done
-worker=$(pgrep -nP "$(pgrep -P $outer)" ministryctl)
+worker=$(pgrep -oP "$(pgrep -P $outer)")
 strace -fqq -o /dev/null -p "$worker" -P /dev/fuse --trace=writev --inject=writev:delay_enter=200ms &
 while grep -q 'TracerPid:.0' /proc/"$worker"/task/*/status; do sleep 0.05; done
 python3 -I - <<'END'

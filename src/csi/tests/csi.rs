@@ -400,7 +400,7 @@ impl Machine {
     fn shell(&self, script: &str) {
         let mounter = self.mounter.top_id();
         self.driver.shell(&format!(
-            "mounter={mounter}; holder=$(pgrep -P {mounter}); worker() {{ pgrep -nP $holder ministryctl; }}; {script}"
+            "mounter={mounter}; holder=$(pgrep -P {mounter}); worker() {{ pgrep -oP $holder; }}; {script}"
         ));
     }
 }
