@@ -12,6 +12,8 @@ use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use ministry_tests::cluster::metric_at;
+use ministry_tests::hold::Hold;
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::network::{Host, METRICS_PORT};
 use ministry_tests::process::Spawner;
 use ministry_tests::sizes::size;
@@ -591,46 +593,49 @@ fn a_change_that_nobody_may_save_waits_until_its_user_has_a_directory() {
     assert_eq!(fs::read_to_string(rival.join("home/work/late")).unwrap(), "theirs");
 }
 
-/// Cuts the first mount off while a program adds blocks to a file, and kills that. Returns all bytes that were accepted.
+/// Mounts the first mount, whose kept data the test can hold, and a rival.
+fn holder_and_rival(cluster: &mut Cluster) -> (PathBuf, PathBuf) {
+    (mount(cluster, &format!("hard,{HOLD_POINTS}")), mount(cluster, "cache=none"))
+}
+
+/// Lets the first mount keep 3 MiB for the start of a file, cuts it off, and kills the writer. Returns these bytes.
 fn keep_in_a_cut(cluster: &Cluster, file: &Path) -> Vec<u8> {
     const WRITER: &str = "
-import itertools, os, sys, threading, time
-def kill():
-    # Sleep: the interval of a poll.
-    while not os.path.exists(sys.argv[2] + '/cut'): time.sleep(0.01)
-    # Sleep: a mount accepts writes for 100 ms after the oldest one that it has not sent.
-    time.sleep(1); os.kill(os.getpid(), 9)
-threading.Thread(target=kill).start()
-file = os.open(sys.argv[1], os.O_RDWR)
-for number in itertools.count():
-    os.pwrite(file, b'%7d,' % number * 8192, number * 65536)
-    print(number, flush=True)
-    if number == 20: os.mkdir(sys.argv[2] + '/ready')
-    # Sleep: this paces the load.
-    time.sleep(0.005)
+import os, signal, sys
+file, signs = os.open(sys.argv[1], os.O_RDWR), sys.argv[2]
+# Only frequent writes are kept.
+while not os.path.exists(signs + '/held'):
+    os.pwrite(file, b'.', 0)
+data = open(signs + '/data', 'rb').read()
+assert os.pwrite(file, data, 0) == len(data)
+os.mkdir(signs + '/kept')
+signal.pause()
 ";
     // A mount keeps no data of a file that another one has just written.
     fs::write(file, vec![b'o'; 100_000]).unwrap();
-    assert_synced(cluster, file.parent().unwrap());
-    let signals = cluster.scratch();
-    let writer = Program::new("python3").args(["-c", WRITER]).arg(file).arg(&signals);
-    let killed = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| writer.within(GOING_ON).run());
-        wait::until_true(GOING_ON, "it has written", || signals.join("ready").exists());
-        cluster.network().isolate(Host::Mount(0));
-        fs::write(signals.join("cut"), "").unwrap();
-        writer.join().unwrap()
-    });
-    String::from_iter(killed.out.lines().map(|number| format!("{number:>7},").repeat(8192))).into()
+    assert_synced(cluster, cluster.mount(0));
+    let data = String::from_iter((0..(3 << 20) / 8).map(|number| format!("{number:>7},")));
+    let (signs, spawner, mut command) =
+        (cluster.scratch(), Spawner::new(), Command::new("python3"));
+    fs::write(signs.join("data"), &data).unwrap();
+    command.args(["-c", WRITER]).arg(file).arg(&signs);
+    let mut writer = spawner.start(command, &cluster.top().join("log/writer.log"));
+    // It is dropped before the writer, whose end may wait for the data.
+    let mut hold = Hold::at(cluster.mount(0), "kept-data");
+    hold.await_arrival();
+    fs::write(signs.join("held"), "").unwrap();
+    wait::until_true(GOING_ON, "the mount accepts all", || signs.join("kept").exists());
+    cluster.network().isolate(Host::Mount(0));
+    writer.signal(libc::SIGKILL);
+    writer.wait(GOING_ON).expect("the writer ends without the network");
+    data.into()
 }
 
 #[test]
 fn kept_data_is_saved_if_a_rival_has_replaced_its_file_and_only_when_it_fits_whole() {
     let mut cluster = hosts();
-    let (top, rival) = (mount(&mut cluster, "hard"), mount(&mut cluster, "cache=none"));
-    let accepted = keep_in_a_cut(&cluster, &top.join("text"));
-    let mut found = fs::read(rival.join("text")).unwrap();
-    assert!(found.len() < accepted.len(), "the mount has kept data");
+    let (top, rival) = holder_and_rival(&mut cluster);
+    let kept = keep_in_a_cut(&cluster, &top.join("text"));
     fs::write(rival.join("new"), "theirs").unwrap();
     fs::rename(rival.join("new"), rival.join("text")).unwrap();
     cluster.ctl(&["quota", "set", "--fs-path", "/", "--bytes", "32K"]).ok();
@@ -641,20 +646,8 @@ fn kept_data_is_saved_if_a_rival_has_replaced_its_file_and_only_when_it_fits_who
     cluster.ctl(&["quota", "remove", "--fs-path", "/"]).ok();
     let sync = || cluster.plain_ctl().arg("sync").arg(&top).within(GOING_ON).run().status.success();
     wait::until_true(GOING_ON, "the changes are saved", sync);
-    let saved = Program::script("ls .ministry-unsent-0/*/[0-9]*").dir(&rival).ok();
-    // The name has the offset of the first byte. The program wrote no zeros, so these are a hole.
-    let (name, bytes) = (saved.trim_end(), fs::read(rival.join(saved.trim_end())).unwrap());
-    let offset = name.split_once('@').map_or("0", |(_, rest)| rest.split('-').next().unwrap());
-    let (offset, hole) =
-        (offset.parse::<usize>().unwrap(), bytes.iter().take_while(|of| **of == 0).count());
-    found.resize(offset + hole, 0);
-    found.extend(&bytes[hole..]);
-    assert!(
-        found.starts_with(&accepted),
-        "{name} has {} bytes; {} were accepted",
-        bytes.len(),
-        accepted.len()
-    );
+    let saved = Program::script("cat .ministry-unsent-0/*/[0-9]*").dir(&rival).ok();
+    assert!(saved.as_bytes() == kept, "{} of {} bytes", saved.len(), kept.len());
     wait::until_true(GOING_ON, "doctor names the machine", || {
         let check = cluster.ctl(&["doctor", "--check"]).run();
         !check.status.success() && check.out.contains(") could not apply changes")
@@ -665,7 +658,7 @@ fn kept_data_is_saved_if_a_rival_has_replaced_its_file_and_only_when_it_fits_who
 #[test]
 fn sync_names_the_folder_with_the_kept_data_of_a_removed_file() {
     let mut cluster = hosts();
-    let (top, rival) = (mount(&mut cluster, "hard"), mount(&mut cluster, "cache=none"));
+    let (top, rival) = holder_and_rival(&mut cluster);
     keep_in_a_cut(&cluster, &top.join("text"));
     fs::remove_file(rival.join("text")).unwrap();
     // Sleep: the session expires, and the minister purges the file meanwhile if it may.
@@ -681,7 +674,7 @@ fn kept_data_behind_what_a_full_disk_refuses_leaves_no_zeros() {
     let disk_bytes = Some(3 << 30);
     let mut cluster =
         Cluster::with(Plan { nodes: 3, mounts: 0, network: true, disk_bytes, ..Plan::default() });
-    let (top, rival) = (mount(&mut cluster, "hard"), mount(&mut cluster, "cache=none"));
+    let (top, rival) = holder_and_rival(&mut cluster);
     keep_in_a_cut(&cluster, &top.join("text"));
     // Three quarters of the reserve are left, so only new blocks are refused.
     let fill = "fallocate -l $(($(df --output=avail -m . | tail -1) - 230))M ballast";
