@@ -67,8 +67,6 @@ impl FeatureLevel {
     /// From this level on, the sessions of a ministry share one queue of orphans.
     pub const ORPHAN_QUEUE: FeatureLevel = FeatureLevel(2);
 
-    /// From this level on, a store of file data records its generations, and the owner of each new object.
-    pub const STORE_GENERATIONS: FeatureLevel = FeatureLevel(3);
 
     /// From this level on, `mtime` does not follow a `ctime` that a wrong clock has put into the future.
     pub const PRESENT_MTIME: FeatureLevel = FeatureLevel(3);
@@ -76,8 +74,6 @@ impl FeatureLevel {
     /// From this level on, the trash keeps each directory that leads to a name in it, and a journal has the minister's time.
     pub const TRASH_PATHS: FeatureLevel = FeatureLevel(3);
 
-    /// From this level on, the events of one change can be published in parts.
-    pub const PARTIAL_PUBLICATIONS: FeatureLevel = FeatureLevel(3);
 
     /// From this level on, an access control list can allow a change to a caller with unknown groups.
     pub const ACL_WITHOUT_GROUPS: FeatureLevel = FeatureLevel(3);
@@ -90,8 +86,6 @@ impl FeatureLevel {
 
     /// The next session of a silent client inherits its locks and open files.
     pub const SUSPENSIONS: FeatureLevel = FeatureLevel(3);
-    /// Ministers take access times in batches.
-    pub const ACCESS_BATCHES: FeatureLevel = FeatureLevel(3);
 
     /// Files and directories can be immutable or append-only.
     pub const INODE_FLAGS: FeatureLevel = FeatureLevel(3);
@@ -102,8 +96,6 @@ impl FeatureLevel {
     /// The events of the change feed name their client and user.
     pub const AUTHORS: FeatureLevel = FeatureLevel(3);
 
-    /// A store of file data names its cluster.
-    pub const STORE_NAMES_CLUSTER: FeatureLevel = FeatureLevel(4);
 
     /// A trash can have a bound, readers hold their snapshots, and backups are recorded.
     pub const RETENTION: FeatureLevel = FeatureLevel(4);

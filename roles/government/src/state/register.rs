@@ -62,7 +62,7 @@ impl Government {
     }
 
     /// Fails below the level that has the register. Nodes of the last release cannot even decode its orders.
-    pub fn check_register(&self) -> Result<(), String> {
+    pub(super) fn check_register(&self) -> Result<(), String> {
         let refusal = || "this needs feature level 4: see 'ministryctl upgrade status'".to_owned();
         self.has_register().then_some(()).ok_or_else(refusal)
     }

@@ -15,7 +15,7 @@ impl Government {
     }
 
     /// Fails below the feature level of tiers.
-    pub fn check_tiers(&self) -> Result<(), String> {
+    pub(super) fn check_tiers(&self) -> Result<(), String> {
         let refusal = "a tier needs feature level 4: see 'ministryctl upgrade status'";
         (self.level >= FeatureLevel::TIERS).then_some(()).ok_or_else(|| refusal.to_owned())
     }

@@ -497,7 +497,7 @@ impl Admin for AdminService {
         life: Duration,
         count: u32,
     ) -> Result<Vec<Invitation>, AdminError> {
-        self.decide(|view| view.government.check_register().and(check_name(&name))).await?;
+        self.decide(|_| check_name(&name)).await?;
         let role = if grant.is_some() { Role::Client } else { role };
         self.invitations(Invited { role, grant, name: Some(name) }, life, count).await
     }
@@ -522,7 +522,7 @@ impl Admin for AdminService {
     }
 
     async fn admit(self, _: Context, subject: Subject) -> Result<(), AdminError> {
-        self.decide(|view| view.government.check_register()).await?;
+        self.check_president().await?;
         self.order(Order::Authority(AuthorityOrder::Admit(subject)), &self.asked()).await.map(drop)
     }
 

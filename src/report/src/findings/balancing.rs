@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ministry_types::MinistryId;
 use ministry_types::balance::{BalanceDetails, percent};
-use ministry_types::limits::{OPERATION_TIMEOUT, OWNERSHIP_INTERVALS_MAX};
+use ministry_types::limits::OWNERSHIP_INTERVALS_MAX;
 use ministry_types::migration::MigrationKind;
 use ministry_wire::admin::Status;
 use ministry_wire::node::TransactionLockReport;
@@ -84,12 +84,10 @@ pub(super) fn of_unfinished_work(status: &Status, found: &mut Findings) {
 
 fn of_frozen_batch(status: &Status, ministry: MinistryId, age: Duration, found: &mut Findings) {
     let migration = status.migrations.iter().find(|it| [it.source, it.target].contains(&ministry));
-    let is_expected =
-        age < OPERATION_TIMEOUT / 2 && migration.is_some_and(|it| it.options.large_directories);
     let of = migration
         .map_or("an ended migration".to_owned(), |it| format!("the {}", running(it).title()));
     found.add(
-        if is_expected { Urgency::Notice } else { Urgency::Act },
+        Urgency::Act,
         format!("ministry {ministry}: a batch of {of} has been frozen for {} s", age.as_secs()),
         "Calls on its files wait. Check that the minister reaches the president and the other minister.",
         migration.map(|_| format!("ministryctl ministry cancel {ministry}")),

@@ -30,6 +30,6 @@ pub struct VolumeOut {
     pub keep_seconds: Option<u64>,
     /// The bound of its own trash.
     pub trash_max_bytes: Option<u64>,
-    /// What that trash takes on one replica. Only `volume list` measures it, from feature level 4 on.
+    /// What that trash takes on one replica. Only `volume list` measures it.
     pub trash_bytes: Option<u64>,
 }

@@ -34,7 +34,6 @@ impl AdminService {
     /// Makes the checks that the cluster log cannot make. `false`: an earlier attempt has made the change.
     async fn is_needed(&self, change: &TierChange) -> Result<bool, String> {
         let government = self.log.government();
-        government.check_tiers()?;
         let tiers = government.tiers();
         match change {
             TierChange::Create(tier) if tiers.named(&tier.name).is_some_and(|of| of.1 == tier) => {
