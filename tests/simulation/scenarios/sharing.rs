@@ -20,6 +20,7 @@ use crate::trace;
 const TENURES: &str = "ministry_minister_tenures_total";
 const RECALLS: &str = "ministry_minister_recalls_total";
 const STEPS: &str = "ministry_minister_journal_steps_total";
+const COMMANDS: &str = "ministry_minister_commands_total";
 const APPEND: OpenFlags = OpenFlags { append: true, ..OpenFlags::READ_WRITE };
 /// First size of a log, so that it is in chunks.
 const HEAD: usize = 8_192;
@@ -287,6 +288,8 @@ fn rare_reader(run: &mut Run) -> bool {
 /// One client reads each file that another has just written. That costs at most one recall and one commit.
 fn new_files(run: &mut Run) -> bool {
     const FILES: usize = 30;
+    /// The milliseconds of a query with one commit if no packet is lost: four messages and a sync, of up to 3 each.
+    const LOOKUP_MAX: u64 = 15;
     let Some(directory) = new_directory(run) else { return false };
     let rounds = Arc::new([(); FILES].map(|()| <[Signal; 2]>::default()));
     let of_writer = Arc::clone(&rounds);
@@ -299,19 +302,23 @@ fn new_files(run: &mut Run) -> bool {
         }
         Ok(client)
     });
+    let counters = run.counters.clone();
     start_with(run, "reader", Caching::Read, move |client| async move {
-        let (mut plain, mut lookups) = (0, 0);
+        let (mut commits, mut times) = (0, Vec::new());
         for (number, [is_written, is_read]) in rounds.iter().enumerate() {
             is_written.wait().await;
-            let began = trace::tick();
             client.getattr(&me(), directory).await?;
-            let between = trace::tick();
+            let (began, before) = (trace::tick(), counters.sum(COMMANDS, "request"));
             let found = client.lookup(&me(), directory, number.to_string().as_bytes()).await?;
             assert_eq!(found.size, RECORD as u64);
-            (plain, lookups) = (plain + between - began, lookups + trace::tick() - between);
+            commits = commits.max(counters.sum(COMMANDS, "request") - before);
+            times.push(trace::tick() - began);
             is_read.set();
         }
-        check_at_most("percent of a plain query for a lookup", 100 * lookups / plain, 200);
+        check_at_most("commits for a lookup", commits, 1);
+        // The lookup begins the commit, and does not wait for the periodic one. A median ignores lost packets.
+        times.sort_unstable();
+        check_at_most("milliseconds of the median lookup", times[FILES / 2], LOOKUP_MAX);
         Ok(client)
     });
     count(run, RECALLS).is_some_and(|recalls| check_at_most("recalls", recalls, FILES as u64))
