@@ -1,12 +1,13 @@
 //! A new minister waits for silent clients where they may have written, and elsewhere only for their read leases.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::pending;
 use ministry_client::{Caching, Client, NewObject, OpenFlags};
+use ministry_types::limits::READ_LEASE;
 use ministry_types::{FsError, InodeId};
 use tokio::time::sleep;
 
@@ -18,7 +19,9 @@ use crate::run::Run;
 use crate::trace;
 use crate::world::node_count;
 
-/// Longest call of a client that shares nothing with the silent ones, in milliseconds.
+/// Time for the messages and commits of one file if three of its packets are lost, in milliseconds.
+const FILE_TIME: u64 = 200;
+/// Time after which a client that is not held back has long been served, in milliseconds.
 const PAUSE_MAX: u64 = 1_000;
 /// How long the writers are silent: less than the grace period, so that nothing may be lost.
 const SILENCE: u64 = 2_500;
@@ -148,9 +151,10 @@ fn crash_beside_writers(run: &mut Run, sweeper: HostId) -> bool {
         });
         (holding, host, count)
     });
+    let succession = Arc::new(OnceLock::new());
     for cache in [Caching::Read, Caching::Full] {
-        let end = end.clone();
-        start_with(run, "worker", cache, move |client| work(client, format!("{cache:?}"), end));
+        let (succession, end) = (Arc::clone(&succession), end.clone());
+        start_with(run, "worker", cache, move |client| work(client, cache, succession, end));
     }
     let have_begun = run.steps(450);
     stop(run, sweeper);
@@ -158,6 +162,7 @@ fn crash_beside_writers(run: &mut Run, sweeper: HostId) -> bool {
     if !have_begun || !fail_over(run) {
         return false;
     }
+    succession.set(trace::tick()).expect("it is set only here");
     for (holding, _, count) in writers {
         let (done, deadline) = (count.load(Ordering::Relaxed), trace::tick() + SILENCE + PAUSE_MAX);
         start_with(run, "reader", Caching::Read, move |client| async move {
@@ -183,8 +188,16 @@ fn crash_beside_writers(run: &mut Run, sweeper: HostId) -> bool {
     have_worked && until_working(run, 0)
 }
 
-/// Creates and syncs files in a new directory.
-async fn work(client: Client, name: String, end: Signal) -> Result<Client, FsError> {
+/// Creates and syncs files in a new directory. A journal waits for nothing, and other changes for the old read leases.
+///
+/// Waits count from the `succession` on, because the time that an election takes does not depend on silent clients.
+async fn work(
+    client: Client,
+    cache: Caching,
+    succession: Arc<OnceLock<u64>>,
+    end: Signal,
+) -> Result<Client, FsError> {
+    let name = format!("{cache:?}");
     let (directory, mut longest) = (mkdir(&client, InodeId::ROOT, &name).await?, 0);
     while !end.is_set() {
         let (began, flags) = (trace::tick(), OpenFlags::READ_WRITE);
@@ -193,12 +206,15 @@ async fn work(client: Client, name: String, end: Signal) -> Result<Client, FsErr
             client.create_and_open(&me(), directory, name.as_bytes(), 0o644, flags, true).await?;
         client.write(&file, 0, Bytes::from_static(b"x")).await?;
         client.fsync(&file, false).await?;
-        longest = longest.max(trace::tick() - began);
+        if let Some(since) = succession.get() {
+            longest = longest.max(trace::tick() - began.max(*since));
+        }
         sleep(Duration::from_millis(20)).await;
     }
     trace::note(format_args!("{name}: the longest pause was {longest} ms"));
-    if longest >= PAUSE_MAX {
-        trace::breach(format_args!("{name}: a file has taken {longest} ms"));
+    let wait = if cache == Caching::Full { 0 } else { READ_LEASE.as_millis() as u64 };
+    if longest > wait + FILE_TIME {
+        trace::breach(format_args!("{name}: a file has taken {longest} ms at the successor"));
     }
     Ok(client)
 }
