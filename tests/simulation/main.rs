@@ -874,6 +874,11 @@ fn each_snapshot_is_one_moment_of_all_mounts() {
 }
 
 #[test]
+fn stalls_and_slow_disks_only_delay_a_snapshot() {
+    play(Scenario::BusySnapshots);
+}
+
+#[test]
 fn a_large_directory_moves_while_its_names_change() {
     play(Scenario::LargeMoves);
 }

@@ -255,6 +255,8 @@ pub enum Scenario {
     Following,
     /// Three mounts pass a counter through two ministries. Each snapshot has a prefix, through faults and migrations.
     Snapshots,
+    /// The same mounts work on nodes that stall, or whose disks are very slow. Snapshots need few attempts.
+    BusySnapshots,
     /// Mounts with locks, removed open files and unsent changes are paused, while another one wants some of that.
     Suspensions,
     /// See [`outages`].
@@ -280,7 +282,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 96] = [
+    const ALL: [Scenario; 97] = [
         Scenario::Generated,
         Scenario::ColdData,
         Scenario::ColdFiles,
@@ -366,6 +368,7 @@ impl Scenario {
         Scenario::Borders,
         Scenario::Following,
         Scenario::Snapshots,
+        Scenario::BusySnapshots,
         Scenario::Suspensions,
         Scenario::Outages,
         Scenario::LostSyncReply,
@@ -467,6 +470,7 @@ impl Scenario {
             Scenario::Borders => "borders",
             Scenario::Following => "following",
             Scenario::Snapshots => "snapshots",
+            Scenario::BusySnapshots => "busy-snapshots",
             Scenario::Suspensions => "suspensions",
             Scenario::Outages => "outages",
             Scenario::LostSyncReply => "lost-sync-reply",
@@ -587,6 +591,7 @@ impl Scenario {
             Scenario::Borders => borders::play(run),
             Scenario::Following => following::play(run),
             Scenario::Snapshots => snapshots::play(run, seed).is_some(),
+            Scenario::BusySnapshots => snapshots::busy::play(run).is_some(),
             Scenario::Suspensions => suspensions::play(run).is_some(),
             Scenario::Outages => outages::play(run).is_some(),
             Scenario::LostSyncReply => outages::lose_reply_of_sync(run).is_some(),

@@ -262,9 +262,9 @@ impl Nodes for NodeCalls {
         minister: NodeId,
         ministry: MinistryId,
         task: SnapshotTask,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<(), String>, CallError>> {
-        // Outlasts the longest hold and a last request to storage, so that the minister can name the cause.
-        Box::pin(self.call(minister, 3 * ATTEMPT_TIMEOUT, move |node, context| async move {
+        Box::pin(self.call(minister, timeout, move |node, context| async move {
             node.snapshot_task(context, ministry, task).await
         }))
     }

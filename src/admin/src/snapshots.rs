@@ -28,8 +28,8 @@ pub mod restored_volumes;
 /// The names of the snapshots that restores take begin with this.
 pub const UNDO_PREFIX: &str = "before-restore-";
 
-/// Attempts to take one snapshot. A failover costs one or two.
-const ATTEMPTS: u32 = 5;
+/// Attempts to take one snapshot. The fifth has the longest hold on the writers, and a failover costs one or two.
+const ATTEMPTS: u32 = 10;
 
 /// Pause before the next attempt, for each that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);

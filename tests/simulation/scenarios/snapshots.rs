@@ -1,5 +1,7 @@
 //! Three mounts take turns to write the next number into the next file. They signal outside of the file system, and never sync.
 
+pub mod busy;
+
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,16 +127,22 @@ impl Relay {
     }
 
     fn take(&self, run: &mut Run, meanwhile: impl FnOnce(&mut Run) -> bool) -> Option<()> {
-        let (pause, before, relay) = (run.draw(0..300), self.taken.lock().len(), self.clone());
+        let (pause, before) = (run.draw(0..300), self.taken.lock().len());
         run.steps(pause);
+        self.order(run);
+        (meanwhile(run)
+            && run.until("a snapshot is taken", RECOVERS / 2, |_| self.taken.lock().len() > before))
+        .then_some(())
+    }
+
+    /// Starts an operator who takes a snapshot.
+    fn order(&self, run: &mut Run) {
+        let relay = self.clone();
         operate(run, move |operator| async move {
             let first = *relay.count.lock();
             let row = operator.take_snapshot(relay.top).await;
             relay.taken.lock().push((row, first..=*relay.count.lock() + 1));
         });
-        (meanwhile(run)
-            && run.until("a snapshot is taken", RECOVERS / 2, |_| self.taken.lock().len() > before))
-        .then_some(())
     }
 
     /// Returns the last number of each snapshot.

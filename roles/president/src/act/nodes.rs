@@ -65,6 +65,7 @@ pub trait Nodes: Send + Sync {
         minister: NodeId,
         ministry: MinistryId,
         task: SnapshotTask,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<(), String>, CallError>>;
 
     /// Returns those of the nodes that answer this one, itself included.

@@ -153,7 +153,12 @@ impl SnapshotManager {
             SnapshotRequest::Create(volume, name) => {
                 government.check_snapshots()?;
                 table.draft(government.volumes(), volume, &name)?;
-                check_serving(&self.map())?;
+                // Busy nodes can count as down for a moment, so one attempt waits for them.
+                if let Err(why) = check_serving(&self.map())
+                    && table.failure.as_ref().is_some_and(|last| last.reason == why)
+                {
+                    return Err(why);
+                }
                 table.taking.is_none().then_some(SnapshotOrder::Begin {
                     volume,
                     name,
@@ -185,7 +190,8 @@ impl SnapshotManager {
         let table = Arc::clone(self.log.government().snapshots());
         let task = SnapshotTask::Await(table.version);
         let asked = self.ministries().into_iter().map(|ministry| async move {
-            let reply = timeout(ATTEMPT_TIMEOUT / 4, self.ask(ministry, task)).await;
+            let limit = ATTEMPT_TIMEOUT / 4;
+            let reply = timeout(limit, self.ask(ministry, task, limit)).await;
             (reply != Ok(Ok(()))).then_some(ministry)
         });
         SnapshotStatus { table, lagging: join_all(asked).await.into_iter().flatten().collect() }
@@ -199,12 +205,17 @@ impl SnapshotManager {
         self.map().ministries.keys().copied().collect()
     }
 
-    async fn ask(&self, ministry: MinistryId, task: SnapshotTask) -> Result<(), String> {
+    async fn ask(
+        &self,
+        ministry: MinistryId,
+        task: SnapshotTask,
+        limit: Duration,
+    ) -> Result<(), String> {
         let minister = self.map().ministries.get(&ministry).and_then(|of| of.minister);
         let minister = minister.ok_or_else(|| format!("ministry {ministry} has no minister"))?;
         let reply = self
             .calls
-            .snapshot_task(minister, ministry, task)
+            .snapshot_task(minister, ministry, task, limit)
             .await
             .map_err(|_| format!("ministry {ministry} does not answer"))?;
         reply.map_err(|why| format!("ministry {ministry}: {why}"))

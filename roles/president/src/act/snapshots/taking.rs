@@ -13,7 +13,7 @@ use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use ministry_roles_government::{Order, OrderReply, SnapshotOrder};
 use ministry_transport::data_stream::router::DataQuestion;
-use ministry_types::limits::SESSION_TIMEOUT;
+use ministry_types::limits::{ATTEMPT_TIMEOUT, SESSION_TIMEOUT};
 use ministry_types::snapshots::SnapshotId;
 use ministry_types::{GroupRange, PgId, mutant};
 use ministry_wire::data::{ALL_FILES, DataAction, DataOutcome};
@@ -22,8 +22,12 @@ use tokio::time::{Instant, sleep};
 
 use super::{SnapshotManager, check_serving};
 
-/// The longest pause of writers. It doubles after each of the first two failed attempts.
+/// The longest pause of writers in a first attempt. It doubles after each failed one, until slow nodes have enough time.
 const HOLD: Duration = Duration::from_secs(1);
+/// Its limit. Calls that are held must still end well within `OPERATION_TIMEOUT`.
+const HOLD_MAX: Duration = Duration::from_secs(16);
+/// How long a minister has for a drain or a release. It outlasts a silent client.
+const ROUND_TIMEOUT: Duration = ATTEMPT_TIMEOUT.saturating_mul(3);
 /// How long an attempt waits for a drain, or for a group whose sync makes no progress. It outlasts a silent client.
 const PATIENCE: Duration = SESSION_TIMEOUT.saturating_mul(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -55,10 +59,13 @@ impl SnapshotManager {
             if !government.handovers().is_empty() {
                 return Err("a directory is being handed over to a new ministry".to_owned());
             }
-            self.round(SnapshotTask::Hold(id, HOLD * (1 << failures.min(2)))).await?;
-            self.round(SnapshotTask::Take(id)).await
+            let hold = HOLD.saturating_mul(2_u32.saturating_pow(failures)).min(HOLD_MAX);
+            // The calls outlast the hold and a last request to storage, so that a minister can name the cause.
+            let limit = ROUND_TIMEOUT.max(hold + ATTEMPT_TIMEOUT);
+            self.round(SnapshotTask::Hold(id, hold), limit).await?;
+            self.round(SnapshotTask::Take(id), limit).await
         };
-        taken.await.and(self.round(SnapshotTask::Release(id)).await)?;
+        taken.await.and(self.round(SnapshotTask::Release(id), ROUND_TIMEOUT).await)?;
         metrics::histogram!("ministry_president_snapshot_pause_seconds").record(began.elapsed());
         if !mutant!("snapshot-is-not-synced") {
             self.sync_all().await?;
@@ -72,16 +79,19 @@ impl SnapshotManager {
         }
     }
 
-    async fn round(&self, task: SnapshotTask) -> Result<(), String> {
-        let asked = self.ministries().into_iter().map(|ministry| self.ask(ministry, task));
+    async fn round(&self, task: SnapshotTask, limit: Duration) -> Result<(), String> {
+        let asked = self.ministries().into_iter().map(|ministry| self.ask(ministry, task, limit));
         join_all(asked).await.into_iter().collect()
     }
 
     async fn drain(&self, id: SnapshotId) -> Result<(), String> {
         let began = Instant::now();
         loop {
-            check_serving(&self.map())?;
-            match self.round(SnapshotTask::Drain(id)).await {
+            let drained = async {
+                check_serving(&self.map())?;
+                self.round(SnapshotTask::Drain(id), ROUND_TIMEOUT).await
+            };
+            match drained.await {
                 Err(_) if began.elapsed() < PATIENCE => sleep(RETRY_PAUSE).await,
                 result => return result,
             }
