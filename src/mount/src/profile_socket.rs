@@ -2,12 +2,14 @@
 //!
 //! The mount records from the moment of the connection until the other side shuts its direction down. It then
 //! sends a [`ProfileOut`], or the reason for a refusal, as JSON. Only the mount's user is served.
+//! The worker listens here, so the socket also tells `mount --worker` which process that is.
 //!
 //! # Failure modes
 //!
 //! If the socket cannot be created, the mount works without it.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +35,7 @@ fn path_of(device: &str) -> Option<PathBuf> {
 /// The socket of a mount. Dropping it removes the socket.
 pub struct ProfileSocket {
     path: PathBuf,
+    inode: u64,
     _task: JoinSet<()>,
 }
 
@@ -49,7 +52,7 @@ impl ProfileSocket {
         let listener = UnixListener::bind(&path).inspect_err(|error| {
             tracing::warn!(%error, path = %path.text(), "this mount cannot be profiled");
         });
-        let listener = listener.ok()?;
+        let (listener, inode) = (listener.ok()?, path.metadata().ok()?.ino());
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut answers = JoinSet::new();
@@ -63,13 +66,16 @@ impl ProfileSocket {
                 answers.spawn(answer(stream, Arc::clone(&profiler), leases.clone()));
             }
         });
-        Some(ProfileSocket { path, _task: task })
+        Some(ProfileSocket { path, inode, _task: task })
     }
 }
 
 impl Drop for ProfileSocket {
     fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.path);
+        // The next mount may have got this device number.
+        if self.path.metadata().is_ok_and(|file| file.ino() == self.inode) {
+            let _ = std::fs::remove_file(&self.path);
+        }
     }
 }
 
@@ -118,12 +124,7 @@ fn summary(profile: &Profile, time: Duration, leases: LeaseCounts) -> ProfileOut
     ProfileOut { seconds: time.as_secs_f64(), operations, slowest: slowest.collect(), leases }
 }
 
-/// Profiles the mount on `directory` until `end` completes. Then waits up to `patience` for the answer.
-pub async fn record(
-    directory: &Path,
-    end: impl Future<Output = ()>,
-    patience: Duration,
-) -> Result<ProfileOut, Failure> {
+async fn connect(directory: &Path) -> Result<UnixStream, Failure> {
     let shown = directory.text();
     let place =
         place::resolve(directory).map_err(|error| usage(format!("cannot use {shown}: {error}")))?;
@@ -134,11 +135,30 @@ pub async fn record(
         ))
     })?;
     let connected = UnixStream::connect(path_of(&entry.device()).unwrap_or_default()).await;
-    let mut stream = connected.map_err(|error| {
+    let stream = connected.map_err(|error| {
         anyhow!(
             "cannot reach the process of {shown}: {error}; run this as the user who has mounted it"
         )
     })?;
+    Ok(stream)
+}
+
+/// Returns the id of the process that serves the mount on `directory`. The kernel answers, so that process may hang.
+pub fn worker(directory: &Path) -> Result<i32, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
+        let id = connect(directory).await?.peer_cred()?.pid().filter(|id| *id > 0);
+        let text = format!("the process of {} is outside this PID namespace", directory.text());
+        id.ok_or(Failure::text(Kind::Failed, text))
+    })
+}
+
+/// Profiles the mount on `directory` until `end` completes. Then waits up to `patience` for the answer.
+pub async fn record(
+    directory: &Path,
+    end: impl Future<Output = ()>,
+    patience: Duration,
+) -> Result<ProfileOut, Failure> {
+    let (shown, mut stream) = (directory.text(), connect(directory).await?);
     tokio::select! {
         () = end => stream.shutdown().await?,
         // A refusal, or the end of the mount.

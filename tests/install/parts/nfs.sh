@@ -23,7 +23,7 @@ upgrade() { systemctl reload ministry-mount@mnt-ministry; }
 restart() { systemctl restart nfs-ganesha; }
 crash() {
     ministryctl sync /mnt/ministry
-    kill -KILL "$(pgrep -nP "$(systemctl show --value -p MainPID ministry-mount@mnt-ministry)" ministryctl)"
+    kill -KILL "$(ministryctl mount --worker /mnt/ministry)"
     eventually ls /mnt/ministry
 }
 remount() {

@@ -68,6 +68,9 @@ pub struct MountArgs {
     /// Let this program serve the running mount at DIR. Programs only pause, and keep their files and locks. Waits 45s, or --timeout.
     #[arg(long, conflicts_with_all = ["source", "options", "foreground", "read_only", "log", "log_format", "metrics", "suid", "dev"])]
     pub upgrade: bool,
+    /// Print the id of the process that serves the running mount at DIR.
+    #[arg(long, conflicts_with_all = ["source", "options", "foreground", "upgrade", "read_only", "log", "log_format", "metrics", "suid", "dev"])]
+    pub worker: bool,
     /// Mount read-only.
     #[arg(long)]
     pub read_only: bool,

@@ -1,9 +1,11 @@
 //! `mount` and `umount`. They create their own runtimes.
 
+use std::io::Write;
+
 use ministry_admin::{Failure, Kind};
 use ministry_mount::options::Options;
 use ministry_mount::plan::Plan;
-use ministry_mount::{Source, start_or_serve, take_away, upgrade};
+use ministry_mount::{Source, profile_socket, start_or_serve, take_away, upgrade};
 
 use crate::cli::Global;
 use crate::cli::mount::{MountArgs, UmountArgs};
@@ -11,6 +13,10 @@ use crate::cli::mount::{MountArgs, UmountArgs};
 pub fn mount(args: MountArgs, global: &Global) -> Result<(), Failure> {
     if args.upgrade {
         return upgrade::run(&args.directory, global.timeout);
+    }
+    if args.worker {
+        let id = profile_socket::worker(&args.directory)?;
+        return Ok(writeln!(std::io::stdout(), "{id}")?);
     }
     let plan = plan(&args, global)?;
     if plan.options.remount {
