@@ -79,6 +79,8 @@ pub use api::{client, names, open, read, regions, space, whole_file, write};
 pub use cluster::{progress, session_lease};
 pub use files::open_files;
 pub use ministry_types::inode_flags::InodeFlags;
+#[doc(hidden)]
+pub use pending::hold_points;
 pub use pending::journal;
 pub use storage::{data_path, file_data};
 

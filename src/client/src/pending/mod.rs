@@ -6,6 +6,7 @@
 pub(crate) mod accesses;
 pub(crate) mod allowances;
 mod change_times;
+pub mod hold_points;
 pub mod journal;
 pub(crate) mod losses;
 pub(crate) mod tenures;

@@ -17,7 +17,7 @@
 //!
 //! # Failure modes
 //!
-//! If this client dies, an open file loses writes that span at most [`BACKLOG_AGE_MAX`]. If storage
+//! If this client dies, an open file loses writes that span at most `BACKLOG_AGE_MAX`. If storage
 //! rejects the data, the next `fsync` or `close` of each open file reports that. This does not happen because
 //! disks are full: no data is kept if the cluster has little room. If the client was out of
 //! contact and another one has changed the file meanwhile, the data is not written, and reported in the same way.
@@ -34,7 +34,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use ministry_transport::trace::{self, Origin, Stage};
-use ministry_types::limits::{BACKLOG_AGE_MAX, UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
+use ministry_types::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_BYTES_PER_FILE_MAX};
 use ministry_types::placement::mix;
 use ministry_types::{Attributes, FsError, InodeId, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
@@ -47,6 +47,7 @@ use self::syncing::SyncState;
 use crate::cluster::pauses::{in_operation_time, with_patience};
 use crate::files::open_files::FileHandle;
 use crate::files::term::{AloneSince, Term};
+use crate::pending::hold_points::backlog_age_max;
 
 pub(crate) use self::reading::Overlay;
 pub(crate) use self::syncing::Unsynced;
@@ -163,7 +164,7 @@ impl Kept {
         let oldest = self.flushes.front().map_or(self.since, |of| of.since);
         bytes >= UNWRITTEN_BYTES_PER_FILE_MAX
             || self.data.parts() >= PARTS_PER_FILE_MAX
-            || (bytes > 0 && now >= oldest + BACKLOG_AGE_MAX)
+            || (bytes > 0 && now >= oldest + backlog_age_max())
     }
 }
 

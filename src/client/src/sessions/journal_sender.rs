@@ -17,6 +17,7 @@ use super::Sessions;
 use super::session::Session;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
+use crate::pending::hold_points;
 use crate::pending::journal::{Batch, Journal, Upload};
 use crate::sessions::slots::TakenSlot;
 use crate::storage::file_data::{FileData, Place};
@@ -52,6 +53,7 @@ impl JournalSender {
         let mut slot = slots.take().await;
         loop {
             self.journal.due().await;
+            hold_points::pass("journal").await;
             if self.send(&mut slot).await.is_none() || self.upload().await.is_none() {
                 return;
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::{FileAttr, INodeNo, RenameFlags, ReplyEmpty, ReplyEntry, Request};
+use ministry_client::hold_points;
 use ministry_types::operations::RenameMode;
 use ministry_types::snapshots::SNAPSHOTS_DIRECTORY;
 use ministry_types::{Attributes, FileKind, FsError};
@@ -209,6 +210,7 @@ impl Adapter {
             return Err(FsError::TimedOut);
         }
         let _reading = self.timeouts.reading(parent);
+        hold_points::pass_for("lookup-", bytes).await;
         let found = self.calls_of(who).lookup(parent, bytes).await;
         let place = (parent, bytes.to_vec());
         match &found {

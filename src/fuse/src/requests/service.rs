@@ -22,7 +22,7 @@ use fuser::{
     ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek,
     ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request,
 };
-use ministry_client::{Client, trace};
+use ministry_client::{Client, hold_points, trace};
 use ministry_types::operations::Entry;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, limits};
 use tokio::runtime::Handle;
@@ -296,6 +296,7 @@ impl MinistryFilesystem {
         // Boxed, because a spawned future is moved, and may be large.
         let (earlier, adapter) = (self.abandoned.before(call.changes), Arc::clone(&self.adapter));
         let work = self.adapter.client.waiting(self.is_hard, async move {
+            hold_points::pass(call.operation).await;
             if !earlier.is_empty() {
                 abandoned::ended(earlier).await;
                 Client::check_awaited()?;

@@ -23,6 +23,7 @@ use crate::files::lock_book::LockScope;
 use crate::files::open_files::FileHandle;
 use crate::files::term::Term;
 use crate::metadata::Metadata;
+use crate::pending::hold_points;
 use crate::pending::unsent::Unsent;
 use crate::pending::write_behind::{Sending, Sent, WriteBehind};
 use crate::sessions::Sessions;
@@ -70,6 +71,7 @@ async fn write_later(flusher: Weak<Flusher>, behind: Arc<WriteBehind>) {
             metrics::counter!("ministry_client_flushes_total").increment(1);
             // The program was told that its write is done, so no outage ends this. The end of the client does.
             tokio::spawn(flusher.ended.clone().run_until_cancelled_owned(async move {
+                hold_points::pass("kept-data").await;
                 let written = with_patience(true, flusher.write_kept(&sending));
                 let result = trace::scope(sending.origin, written).await;
                 if let Err(error) = &result {

@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ministry_transport::trace::Origin;
 use ministry_types::InodeId;
-use ministry_types::limits::BACKLOG_AGE_MAX;
 use ministry_types::operations::{JournalStep, Preconditions};
 use tokio::time::Instant;
+
+use crate::pending::hold_points::backlog_age_max;
 
 /// Maximum number of changes in one request.
 pub(super) const STEPS_AT_ONCE: usize = 256;
@@ -47,7 +48,7 @@ impl Backlog {
 
     /// Returns whether a further change must wait.
     pub fn is_full(&self, now: Instant) -> bool {
-        self.len() >= STEPS_MAX || self.oldest().is_some_and(|made| now >= made + BACKLOG_AGE_MAX)
+        self.len() >= STEPS_MAX || self.oldest().is_some_and(|made| now >= made + backlog_age_max())
     }
 
     /// Returns when the first change was made.

@@ -13,6 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ministry_client::hold_points;
 use ministry_types::{Attributes, FileKind, FsError, InodeId};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -302,6 +303,7 @@ impl KernelTimeouts {
         let open_until =
             || self.with_gates(|gates| gates.until(directory, Instant::now())).flatten();
         let until = open_until();
+        hold_points::pass("gate-expiry").await;
         loop {
             // After a failover, the directories that programs wait for go first.
             let permit = tokio::select! {
