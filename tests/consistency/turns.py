@@ -51,6 +51,7 @@ def work(me):
         count = counted(file)
         assert count == done.value, f"{KIND}: {me} reads {count} in turn {done.value}"
         if choices.random() < 0.1:
+            # Sleep: some turns are long, so that others queue for the lock.
             time.sleep(choices.random() / 200)
         os.pwrite(file, (count + 1).to_bytes(8, "little"), 0)
         assert holder.value == me, f"{KIND}: {holder.value} has got the lock of {me}"
@@ -74,6 +75,7 @@ def main():
         if done.value != seen:
             seen, since = done.value, time.monotonic()
         assert time.monotonic() < since + PATIENCE, f"{sum(ends)} workers hang in turn {seen}"
+        # Sleep: the pause between two looks.
         time.sleep(0.05)
     for path in FILES:
         assert counted(os.open(path, os.O_RDONLY)) == WORKERS * EACH

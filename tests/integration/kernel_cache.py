@@ -7,8 +7,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
+
+from holds import halt
 
 A, B, PROCESS = Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3])
 STRANGER = 4321
@@ -18,6 +20,7 @@ def warm(*paths: Path) -> None:
     for _ in range(10):
         for path in paths:
             path.stat()
+        # Sleep: lets the renewal of the read lease arrive, without which a reply has no timeout.
         time.sleep(0.002)
 
 
@@ -106,11 +109,11 @@ def in_use(here: Path, there: Path) -> None:
 def stopped(here: Path, there: Path) -> None:
     warm(here / "file")
     with ThreadPoolExecutor() as pool:
-        os.kill(PROCESS, signal.SIGSTOP)
+        halt(PROCESS)
         try:
             (there / "file").rename(there / "new")
             is_found = pool.submit((here / "file").exists)
-            time.sleep(0.05)
+            assert not wait([is_found], 0.2).done, "the kernel has answered alone"
         finally:
             os.kill(PROCESS, signal.SIGCONT)
         assert not is_found.result()

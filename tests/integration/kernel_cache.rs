@@ -91,7 +91,7 @@ fn cached_names_keep_permissions_and_nested_mounts_and_end_in_time() {
         let mut cluster = cluster();
         let [a, b] = [0, 1].map(|port| Caching::add(&mut cluster, level, port));
         let process = cluster.mount_process(a.number).process().id().to_string();
-        let python = Program::new("python3").args(["-c", include_str!("kernel_cache.py")]);
+        let python = Program::python("integration/kernel_cache.py");
         python.args([&a.path, &b.path]).arg(process).within(2 * MINUTE).ok();
         assert!(a.count(EXPIRIES) > 0 && b.count(TIMEOUTS) > 0, "{level}");
     }
@@ -189,6 +189,7 @@ fn race(level: &str, changes: u64, racers: u64) {
         if met.min(made) >= changes {
             return println!("{level}: {made} changes, {met} expiries, {:.1?}", began.elapsed());
         }
+        // Sleep: a changed directory gets no timeouts for a second, and the next changes must meet some.
         thread::sleep(next_round.saturating_duration_since(Instant::now()));
     }
 }

@@ -6,7 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ministry_tests::hold::keep_writes;
 use ministry_tests::{Cluster, Plan, wait};
+
+use crate::own_directories::cluster_with_hold_points;
 
 /// The minister dies with an unlogged write. The second mount stands still until the first one has changed the file.
 pub fn lose_one(cluster: &mut Cluster) {
@@ -37,29 +40,22 @@ fn fsync_reports_a_lost_write_to_a_mount_that_returns_just_after_its_expiry() {
 /// Makes mount 1 lose data that it has kept. Returns the path there, a writer and a reader, which have not been told.
 fn lose_kept_data(cluster: &mut Cluster) -> (PathBuf, File, File) {
     const SIZE: u64 = 200_000;
-    let lost = (0..20).find_map(|round| {
-        let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("kept-{round}")));
-        fs::write(&there, vec![0; SIZE as usize]).unwrap();
-        let (writer, reader) = (open(&here), File::open(&here).unwrap());
-        for offset in 0..20 {
-            writer.write_all_at(b".", offset).and_then(|()| writer.sync_all()).unwrap();
-        }
-        writer.write_all_at(b"kept", SIZE).unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGSTOP);
-        let mut other = File::options().append(true).open(&there).unwrap();
-        other.write_all(b"newer").and_then(|()| other.sync_all()).unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGCONT);
-        // This waits for the kept data, and is not told of its loss.
-        fs::set_permissions(&here, fs::metadata(&there).unwrap().permissions()).unwrap();
-        // A child process closes its copy, and ignores the result.
-        drop(writer.try_clone());
-        if fs::read(there).unwrap()[SIZE as usize..] == *b"newer" {
-            return Some((here, writer, reader));
-        }
-        open(&here).sync_all().and_then(|()| writer.sync_all()).unwrap();
-        None
-    });
-    lost.expect("the data was always sent in time")
+    let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join("kept"));
+    fs::write(&there, vec![0; SIZE as usize]).unwrap();
+    let (writer, reader) = (open(&here), File::open(&here).unwrap());
+    let kept = keep_writes(cluster.mount(1), &writer);
+    writer.write_all_at(b"kept", SIZE).unwrap();
+    cluster.mount_process(1).process().signal(libc::SIGSTOP);
+    drop(kept);
+    let mut other = File::options().append(true).open(&there).unwrap();
+    other.write_all(b"newer").and_then(|()| other.sync_all()).unwrap();
+    cluster.mount_process(1).process().signal(libc::SIGCONT);
+    // This waits for the kept data, and is not told of its loss.
+    fs::set_permissions(&here, fs::metadata(&there).unwrap().permissions()).unwrap();
+    // A child process closes its copy, and ignores the result.
+    drop(writer.try_clone());
+    assert_eq!(fs::read(there).unwrap()[SIZE as usize..], *b"newer");
+    (here, writer, reader)
 }
 
 fn open(path: &Path) -> File {
@@ -68,7 +64,7 @@ fn open(path: &Path) -> File {
 
 #[test]
 fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
-    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let (mut cluster, _) = cluster_with_hold_points();
     let (path, writer, _reader) = lose_kept_data(&mut cluster);
     let syncs = [open(&path).sync_all(), open(&path).sync_all(), writer.sync_all()];
     assert_eq!(syncs.map(|of| of.is_err()), [true, false, true]);
@@ -76,14 +72,14 @@ fn fsync_of_a_new_descriptor_reports_lost_data_that_no_program_was_told_of() {
 
 #[test]
 fn the_write_after_lost_data_fails_once_although_a_child_has_closed_the_file() {
-    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let (mut cluster, _) = cluster_with_hold_points();
     let (_, writer, _reader) = lose_kept_data(&mut cluster);
     assert_eq!([0, 1].map(|offset| writer.write_at(b"x", offset).is_err()), [true, false]);
 }
 
 #[test]
 fn an_upgrade_of_the_mount_keeps_the_errors_of_each_open_file() {
-    let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() });
+    let (mut cluster, _) = cluster_with_hold_points();
     let (path, writer, reader) = lose_kept_data(&mut cluster);
     let later = open(&path);
     let upgrade = || {

@@ -6,15 +6,14 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+use ministry_tests::stalls::Stalls;
 use ministry_tests::{Cluster, Program, wait};
 
 use crate::budgets::sum;
 use crate::operator::get;
 use crate::{MINUTE, healthy, text};
 
-/// Timeout for an immediate answer, also on a busy machine.
-const ANSWERED: Duration = Duration::from_secs(20);
-/// A request without an answer after this time is blocked.
+/// How long a test watches for an answer that must not come.
 const WAITS: Duration = Duration::from_millis(700);
 
 /// A program that reads commands and prints their results.
@@ -32,6 +31,7 @@ class Interrupted(Exception):
 def alarm(number, frame):
     raise Interrupted()
 
+signal.signal(signal.SIGALRM, alarm)
 # Shells ignore SIGINT in background jobs, and their children inherit this.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -61,13 +61,11 @@ def do(word, *words):
         mode, _, first, length, pid = struct.unpack("hhqqi0q", found)
         name = NAMES[mode]
         return "free" if name == "un" else f"{name} {first} {length} {pid}"
-    elif word == "alarm":
-        signal.signal(signal.SIGALRM, alarm)
-        signal.setitimer(signal.ITIMER_REAL, float(words[0]))
     elif word == "repeat":
         while True:
             do(*words)
             do(*words[:2], "un", *words[3:])
+            # Sleep: leaves the cores to others.
             time.sleep(0.01)
     elif word == "write":
         os.pwrite(files[words[0]], b"x", 0)
@@ -85,6 +83,15 @@ for line in sys.stdin:
         answer = "EDEADLK" if error.errno == errno.EDEADLK else errno.errorcode[error.errno]
     print(answer, flush=True)
 "#;
+
+/// Waits until the minister has so many waiting requests for locks of `/file`.
+pub fn await_waiters(cluster: &Cluster, count: usize) {
+    wait::until_true(MINUTE, &format!("{count} requests wait for a lock"), || {
+        let found = cluster.json(&["leases", "--fs-path", "/file"]);
+        let locks = found["locks"].as_array().unwrap().iter();
+        locks.filter(|lock| lock["waiting"] == true).count() == count
+    });
+}
 
 /// A process that takes locks.
 struct Locker {
@@ -123,7 +130,7 @@ impl Locker {
     /// Returns the answer to the last command.
     #[track_caller]
     fn answers(&self) -> String {
-        self.answers.recv_timeout(ANSWERED).expect("an answer in time")
+        self.answers.recv_timeout(MINUTE).expect("an answer in time")
     }
 
     /// Sends a command and requires this answer.
@@ -133,10 +140,12 @@ impl Locker {
         assert_eq!(self.answers(), answer, "{words}");
     }
 
-    /// Sends a command and requires that it blocks.
+    /// Sends a command and requires that it blocks, as the last of so many `waiters`.
     #[track_caller]
-    fn waits(&mut self, words: &str) {
+    fn waits(&mut self, cluster: &Cluster, waiters: usize, words: &str) {
+        await_waiters(cluster, waiters - 1);
         self.says(words);
+        await_waiters(cluster, waiters);
         self.still_waits();
     }
 
@@ -145,18 +154,15 @@ impl Locker {
         assert_eq!(self.answers.recv_timeout(WAITS), Err(RecvTimeoutError::Timeout));
     }
 
-    /// Sends a signal and waits until the process has exited.
-    #[track_caller]
-    fn ends_by(&mut self, signal: &str) -> Duration {
-        let began = Instant::now();
+    fn signal(&self, signal: &str) {
         Program::new("kill").args([signal, &self.child.id().to_string()]).ok();
-        loop {
-            if self.child.try_wait().unwrap().is_some() {
-                return began.elapsed();
-            }
-            assert!(began.elapsed() < ANSWERED, "{signal} does not end it");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+    }
+
+    /// Sends a signal and waits until the process has exited.
+    fn ends_by(&mut self, signal: &str) {
+        self.signal(signal);
+        let what = format!("{signal} ends the process");
+        wait::until(MINUTE, &what, || self.child.try_wait().unwrap());
     }
 }
 
@@ -193,7 +199,7 @@ fn flock_holds_over_both_mounts_until_the_last_descriptor_is_closed() {
     here.does("dup f g", "ok");
     here.does("close f", "ok");
     there.does("flock f ex", "EAGAIN");
-    there.waits("flock f ex wait");
+    there.waits(&cluster, 1, "flock f ex wait");
     here.does("close g", "ok");
     assert_eq!(there.answers(), "ok");
     // Another open file in the same process is another holder.
@@ -244,7 +250,7 @@ fn locks_of_open_files_stay_until_that_open_file_is_closed() {
     here.does("ofd g sh 0 1", "EAGAIN");
     here.does("close g", "ok");
     there.does("posix f ex 0 1", "EAGAIN");
-    there.waits("ofd f sh 9 1 wait");
+    there.waits(&cluster, 1, "ofd f sh 9 1 wait");
     here.does("close f", "ok");
     assert_eq!(there.answers(), "ok");
     healthy(&mut cluster);
@@ -255,25 +261,27 @@ fn locks_go_with_their_process_and_with_their_mount() {
     let (mut cluster, mut here, mut there) = two();
     here.does("flock f ex", "ok");
     here.does("posix f ex 0 0", "ok");
-    there.waits("flock f ex wait");
+    there.waits(&cluster, 1, "flock f ex wait");
     here.ends_by("-KILL");
     assert_eq!(there.answers(), "ok");
     there.does("posix f ex 0 0", "ok");
     // The exit of a process releases its locks at once.
     let mut here = Locker::start(&cluster.mount(0).join("file"));
-    here.waits("flock f sh wait");
+    here.waits(&cluster, 1, "flock f sh wait");
     there.ends_by("-KILL");
     assert_eq!(here.answers(), "ok");
     let mut there = Locker::start(&cluster.mount(1).join("file"));
     there.does("posix f ex 0 0", "ok");
-    here.waits("posix f ex 0 0 wait");
+    here.waits(&cluster, 1, "posix f ex 0 0 wait");
     // The session of a killed mount expires after five seconds.
-    let killed = Instant::now();
+    let (stalls, killed) = (Stalls::watch(), Instant::now());
     cluster.mount_process(1).kill();
     assert_eq!(here.answers(), "ok");
     let freed = killed.elapsed();
     println!("freed after {freed:?}");
-    assert!(freed > Duration::from_secs(3) && freed < Duration::from_secs(9), "{freed:?}");
+    let stalled = stalls.total();
+    assert!(freed + stalled > Duration::from_secs(3), "{freed:?}");
+    assert!(freed < Duration::from_secs(9) + stalled, "{freed:?}");
 }
 
 #[test]
@@ -281,22 +289,21 @@ fn who_waits_for_longer_comes_first() {
     let (mut cluster, mut here, mut there) = two();
     let mut third = Locker::start(&cluster.mount(0).join("file"));
     here.does("posix f sh 0 10", "ok");
-    there.waits("posix f ex 0 10 wait");
+    there.waits(&cluster, 1, "posix f ex 0 10 wait");
     // This request is compatible with the first lock, but then the second process would have to
     // wait for it too. (A request that does not wait is granted if no holder conflicts, because it
     // does not delay others for long.)
     third.does("posix f sh 0 10", "ok");
     third.does("posix f un 0 0", "ok");
     third.says("posix f sh 0 10 wait");
-    std::thread::sleep(Duration::from_millis(300));
+    await_waiters(&cluster, 2);
     here.does("posix f un 0 0", "ok");
     assert_eq!(there.answers(), "ok");
     third.still_waits();
     there.does("posix f un 0 0", "ok");
     assert_eq!(third.answers(), "ok");
     // No process waits forever only for its turn, because the holder may be waiting for it.
-    there.says("posix f ex 0 10 wait");
-    std::thread::sleep(WAITS);
+    there.waits(&cluster, 1, "posix f ex 0 10 wait");
     here.says("posix f sh 0 10 wait");
     assert_eq!(here.answers(), "ok");
     there.still_waits();
@@ -308,7 +315,7 @@ fn a_deadlock_over_two_mounts_is_found_for_fcntl_alone() {
     let (mut cluster, mut here, mut there) = two();
     here.does("posix f ex 0 1", "ok");
     there.does("posix f ex 1 1", "ok");
-    here.waits("posix f ex 1 1 wait");
+    here.waits(&cluster, 1, "posix f ex 1 1 wait");
     there.does("posix f ex 0 1 wait", "EDEADLK");
     there.does("posix f un 1 1", "ok");
     assert_eq!(here.answers(), "ok");
@@ -316,9 +323,9 @@ fn a_deadlock_over_two_mounts_is_found_for_fcntl_alone() {
     // Locks of open files wait, as on a local file system.
     here.does("ofd f ex 0 1", "ok");
     there.does("ofd f ex 1 1", "ok");
-    here.does("alarm 6", "ok");
-    here.waits("ofd f ex 1 1 wait");
-    there.waits("ofd f ex 0 1 wait");
+    here.waits(&cluster, 1, "ofd f ex 1 1 wait");
+    there.waits(&cluster, 2, "ofd f ex 0 1 wait");
+    here.signal("-ALRM");
     assert_eq!(here.answers(), "interrupted");
     here.does("ofd f un 0 0", "ok");
     assert_eq!(there.answers(), "ok");
@@ -331,19 +338,16 @@ fn signals_end_a_wait_and_leave_no_lock_behind() {
     for lock in ["flock f ex wait", "posix f ex 0 0 wait", "ofd f ex 0 0 wait"] {
         let again = lock.replace(" wait", "");
         here.does(lock, "ok");
-        there.does("alarm 1", "ok");
-        let began = Instant::now();
-        there.does(lock, "interrupted");
-        println!("{lock}: interrupted after {:?}", began.elapsed());
-        assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
+        // Each wait must end while this lock is still held.
+        there.waits(&cluster, 1, lock);
+        there.signal("-ALRM");
+        assert_eq!(there.answers(), "interrupted");
         there.does(&again, "EAGAIN");
         // Ctrl-C and the signal that cannot be caught.
         for signal in ["-INT", "-KILL"] {
             let mut third = Locker::start(&cluster.mount(1).join("file"));
-            third.waits(lock);
-            let took = third.ends_by(signal);
-            println!("{lock}: ended by {signal} after {took:?}");
-            assert!(took < Duration::from_secs(4), "{took:?}");
+            third.waits(&cluster, 1, lock);
+            third.ends_by(signal);
         }
         here.does(&again.replace("ex", "un"), "ok");
         there.does(&again, "ok");
@@ -357,13 +361,13 @@ fn locks_and_waits_outlive_their_minister() {
     let (mut cluster, mut here, mut there) = two();
     here.does("posix f ex 0 10", "ok");
     here.does("flock f ex", "ok");
-    there.waits("posix f ex 5 10 wait");
+    there.waits(&cluster, 1, "posix f ex 5 10 wait");
     let minister = cluster.minister(1);
     cluster.kill_node(minister);
     there.still_waits();
     let mut third = Locker::start(&cluster.mount(1).join("file"));
     third.does("flock f sh", "EAGAIN");
-    third.waits("flock f sh wait");
+    third.waits(&cluster, 2, "flock f sh wait");
     here.does("posix f un 0 0", "ok");
     assert_eq!(there.answers(), "ok");
     cluster.start_node(minister);
@@ -455,7 +459,7 @@ fn lock_messages(cluster: &Cluster, work: impl FnOnce()) -> (f64, f64) {
 #[test]
 fn a_refusal_costs_one_test_and_is_retried_only_after_a_close() {
     let (cluster, mut here, mut there) = two();
-    // A new minister expects closes of all files.
+    // Sleep: a new minister expects closes of all files for this time, and does not report its end.
     std::thread::sleep(ministry_types::locks::CLOSING_FOR);
     let requests = ["flock f ex", "ofd f ex 0 1", "posix f ex 1 1"];
     for request in requests {

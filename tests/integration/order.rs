@@ -10,11 +10,13 @@ use std::process::{Command, Stdio};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
+use ministry_tests::hold::Hold;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, mount, wait};
 use rustix::fs::Advice;
 
 use crate::budgets::sum;
+use crate::locks::await_waiters;
 use crate::operator::get;
 use crate::{MINUTE, errno};
 
@@ -132,8 +134,10 @@ fn a_question_at_another_mount_waits_for_the_release_of_a_closed_file() {
 
 #[test]
 fn the_exit_of_a_child_does_not_end_a_record_lock_of_its_parent() {
-    let cluster = Cluster::light(2);
-    let [here, there] = [0, 1].map(|mount| cluster.mount(mount).join("file"));
+    let mut cluster = Cluster::light(1);
+    let metrics = cluster.ports().spare(0);
+    cluster.add_mount_with(&format!("metrics={metrics}"));
+    let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join("file"));
     let (inherited, own) = (open(&here), open(&here));
     let mut child = Command::new("cat")
         .stdin(Stdio::piped())
@@ -145,12 +149,15 @@ fn the_exit_of_a_child_does_not_end_a_record_lock_of_its_parent() {
     lock(&inherited, Kind::Posix, 0, true).unwrap();
     scope(|scope| {
         scope.spawn(|| lock(&own, Kind::Posix, 100, true).unwrap());
-        sleep(Duration::from_millis(500));
+        await_waiters(&cluster, 1);
         drop(inherited);
         drop(blocker);
     });
     child.wait().unwrap();
-    sleep(Duration::from_millis(200));
+    wait::until_true(MINUTE, "the inherited file is released", || {
+        let name = r#"ministry_fuse_operation_seconds_count{operation="release""#;
+        sum(&get(&metrics, "/metrics").1, name) > 0.0
+    });
     assert_eq!(errno(lock(&open(&there), Kind::OpenFile, 100, false)), libc::EAGAIN);
 }
 
@@ -192,33 +199,26 @@ fn the_pieces_of_an_asynchronous_append_keep_their_order() {
 
 #[test]
 fn the_sync_of_a_reopened_file_reports_a_lost_write_beside_a_reader() {
-    let mut cluster = Cluster::light(2);
-    let worker = cluster.mount_process(0).process().id() as libc::pid_t;
-    // SAFETY: no memory is involved, and the process is the worker of our mount.
-    let signal = |signal| checked(unsafe { libc::kill(worker, signal) }).unwrap();
-    // The mount may send the write before it stops.
-    let has_lost = |attempt: u32| {
-        let [here, there] = [0, 1].map(|mount| cluster.mount(mount).join(format!("{attempt}/f")));
-        fs::create_dir(here.parent().unwrap()).unwrap();
-        fs::write(&here, "old").unwrap();
-        let reader = File::open(&here).unwrap();
-        reader.sync_all().unwrap();
-        open(&here).write_all_at(b"new", 0).unwrap();
-        signal(libc::SIGSTOP);
-        let changed = fs::set_permissions(&there, Permissions::from_mode(0o600));
-        signal(libc::SIGCONT);
-        changed.unwrap();
-        // The mount knows of the loss before the file is opened again.
-        let _ = File::open(cluster.mount(0)).unwrap().sync_all();
-        let reopened = open(&here);
-        let (synced, is_lost) = (reopened.sync_all(), fs::read(&there).unwrap() == b"old");
-        if is_lost {
-            assert_eq!(errno(synced), libc::EIO);
-            reopened.sync_all().unwrap();
-        }
-        is_lost
-    };
-    assert!((0..10).any(has_lost), "no write was lost");
+    let mut cluster = Cluster::light(1);
+    cluster.add_mount_with(&format!("cache=full,{}", mount::HOLD_POINTS));
+    let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join("own/file"));
+    fs::create_dir(here.parent().unwrap()).unwrap();
+    fs::write(&here, "old").unwrap();
+    let reader = File::open(&here).unwrap();
+    reader.sync_all().unwrap();
+    let mut journal = Hold::at(cluster.mount(1), "journal");
+    open(&here).write_all_at(b"new", 0).unwrap();
+    journal.await_arrival();
+    cluster.mount_process(1).process().signal(libc::SIGSTOP);
+    drop(journal);
+    fs::set_permissions(&there, Permissions::from_mode(0o600)).unwrap();
+    cluster.mount_process(1).process().signal(libc::SIGCONT);
+    // The mount knows of the loss before the file is opened again.
+    let _ = File::open(cluster.mount(1)).unwrap().sync_all();
+    let reopened = open(&here);
+    assert_eq!(errno(reopened.sync_all()), libc::EIO);
+    assert_eq!(fs::read(&there).unwrap(), b"old");
+    reopened.sync_all().unwrap();
 }
 
 #[test]
@@ -235,6 +235,7 @@ fn a_rename_succeeds_on_one_mount_although_reads_ahead_are_late() {
         let rename = |top| rustix::fs::renameat(top, &from, top, &to);
         let results = scope(|scope| {
             let other = scope.spawn(|| {
+                // Sleep: the other rename comes at another step of this one in each round.
                 sleep(Duration::from_millis(round % 5 * 10));
                 rename(&prompt)
             });
@@ -261,11 +262,13 @@ fn a_listing_shows_no_name_that_its_mount_has_removed_since_the_page_was_fetched
     let all = Vec::from_iter(list());
     let mut listing = list();
     assert_eq!(listing.next().as_ref(), all.first());
+    // Sleep: lets the pages that were requested ahead arrive, which no metric shows.
     sleep(Duration::from_millis(200));
     // One is in the first page, and one in a page that was requested ahead.
     let (renamed, removed) = (&all[500], &all[1500]);
     fs::rename(renamed, cluster.mount(0).join("away")).unwrap();
     let mut listed = Vec::from_iter(listing.by_ref().take(1000));
+    // Sleep: the same for the next pages.
     sleep(Duration::from_millis(200));
     fs::remove_file(removed).unwrap();
     listed.extend(listing);

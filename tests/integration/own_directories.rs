@@ -6,6 +6,8 @@ use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ministry_tests::hold::Hold;
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::{Cluster, Plan, tree};
 use ministry_types::limits::STAGED_FILES_MAX;
 use rustix::fs::{FallocateFlags, XattrFlags, fallocate, setxattr};
@@ -15,8 +17,25 @@ use crate::operator::get;
 
 /// Returns a cluster with two mounts that write behind, also if the other tests run with another cache.
 pub fn cluster() -> (Cluster, [std::path::PathBuf; 2]) {
+    cluster_with("cache=full")
+}
+
+/// As [`cluster`], for a test that holds unsent changes.
+pub fn cluster_with_hold_points() -> (Cluster, [std::path::PathBuf; 2]) {
+    cluster_with(&format!("cache=full,{HOLD_POINTS}"))
+}
+
+/// Stops a mount with the changes of `work` in its journal.
+pub fn stop_with_unsent(cluster: &mut Cluster, mount: usize, work: impl FnOnce()) {
+    let mut journal = Hold::at(cluster.mount(mount), "journal");
+    work();
+    journal.await_arrival();
+    cluster.mount_process(mount).process().signal(libc::SIGSTOP);
+}
+
+fn cluster_with(options: &str) -> (Cluster, [std::path::PathBuf; 2]) {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
-    let mounts = [(); 2].map(|()| cluster.add_mount_with("cache=full"));
+    let mounts = [(); 2].map(|()| cluster.add_mount_with(options));
     let tops = mounts.map(|mount| cluster.mount(mount).to_owned());
     (cluster, tops)
 }
@@ -132,67 +151,42 @@ fn a_staged_file_is_changed_like_any_other_file() {
 
 #[test]
 fn changes_of_a_mount_that_stood_still_undo_nothing_of_others() {
-    let (mut cluster, [here, there]) = cluster();
-    for round in 0..5 {
-        let name = format!("new-{round}");
-        fs::create_dir(here.join(&name)).unwrap();
-        let (mine, yours) = (here.join(&name).join("file"), there.join(&name).join("file"));
-        fs::write(&mine, "old").unwrap();
-        File::open(here.join(&name)).unwrap().sync_all().unwrap();
-        // The mount sends this removal a moment later. It stops before that.
-        fs::remove_file(&mine).unwrap();
-        cluster.mount_process(0).process().signal(libc::SIGSTOP);
-        let found = fs::read(&yours);
-        if found.is_err() {
-            // It was faster.
-            cluster.mount_process(0).process().signal(libc::SIGCONT);
-            // The mount may not have received the answer, and report the removal as lost.
-            let _lost = File::open(here.join(&name)).and_then(|directory| directory.sync_all());
-            continue;
-        }
-        assert_eq!(found.unwrap(), b"old");
-        fs::write(&yours, "newer").unwrap();
-        File::open(&yours).unwrap().sync_all().unwrap();
-        // Its successor must know too that the changes of the mount do not count any more.
-        let minister = cluster.minister(1);
-        cluster.kill_node(minister);
-        cluster.mount_process(0).process().signal(libc::SIGCONT);
-        assert_eq!(fs::read(&mine).unwrap(), b"newer");
-        assert_eq!(fs::read(&yours).unwrap(), b"newer");
-        let lost = File::open(here.join(&name)).unwrap().sync_all().unwrap_err();
-        assert_eq!(lost.raw_os_error(), Some(libc::EIO), "the removal was lost");
-        cluster.start_node(minister);
-        return;
-    }
-    panic!("the mount was never stopped in time");
+    let (mut cluster, [here, there]) = cluster_with_hold_points();
+    fs::create_dir(here.join("new")).unwrap();
+    let (mine, yours) = (here.join("new/file"), there.join("new/file"));
+    fs::write(&mine, "old").unwrap();
+    File::open(here.join("new")).unwrap().sync_all().unwrap();
+    stop_with_unsent(&mut cluster, 0, || fs::remove_file(&mine).unwrap());
+    assert_eq!(fs::read(&yours).unwrap(), b"old");
+    fs::write(&yours, "newer").unwrap();
+    File::open(&yours).unwrap().sync_all().unwrap();
+    // Its successor must know too that the changes of the mount do not count any more.
+    let minister = cluster.minister(1);
+    cluster.kill_node(minister);
+    cluster.mount_process(0).process().signal(libc::SIGCONT);
+    assert_eq!(fs::read(&mine).unwrap(), b"newer");
+    assert_eq!(fs::read(&yours).unwrap(), b"newer");
+    let lost = File::open(here.join("new")).unwrap().sync_all().unwrap_err();
+    assert_eq!(lost.raw_os_error(), Some(libc::EIO), "the removal was lost");
+    cluster.start_node(minister);
 }
 
 #[test]
 fn the_next_new_file_in_a_directory_reports_that_others_were_lost() {
-    let (mut cluster, [here, there]) = cluster();
-    // The mount may have sent everything just before it stopped.
-    for round in 0..5 {
-        let new = here.join(format!("new-{round}"));
-        fs::create_dir(&new).unwrap();
-        File::create(new.join("synced")).unwrap().sync_all().unwrap();
-        for number in 0..50 {
-            File::create(new.join(format!("f{number}"))).unwrap();
-        }
-        cluster.mount_process(0).process().signal(libc::SIGSTOP);
-        // Takes the directory back, and waits until the session of the stopped mount has ended.
-        let left = fs::read_dir(there.join(format!("new-{round}"))).unwrap().count();
-        // Without a foreign change, the mount could still send the rest.
-        fs::create_dir(there.join(format!("new-{round}/foreign"))).unwrap();
-        cluster.mount_process(0).process().signal(libc::SIGCONT);
-        if left == 51 {
-            continue;
-        }
-        let created = File::create(new.join("next"));
-        assert_eq!(created.unwrap_err().raw_os_error(), Some(libc::EIO), "{left} of 51 are left");
-        File::create(new.join("next")).expect("it is reported once");
-        return;
-    }
-    panic!("no file was lost in five rounds");
+    let (mut cluster, [here, there]) = cluster_with_hold_points();
+    let new = here.join("new");
+    fs::create_dir(&new).unwrap();
+    File::create(new.join("synced")).unwrap().sync_all().unwrap();
+    stop_with_unsent(&mut cluster, 0, || {
+        (0..50).for_each(|number| drop(File::create(new.join(format!("f{number}"))).unwrap()));
+    });
+    // Takes the directory back, and waits until the session of the stopped mount has ended.
+    assert_eq!(fs::read_dir(there.join("new")).unwrap().count(), 1);
+    // Without a foreign change, the mount could still send the rest.
+    fs::create_dir(there.join("new/foreign")).unwrap();
+    cluster.mount_process(0).process().signal(libc::SIGCONT);
+    assert_eq!(File::create(new.join("next")).unwrap_err().raw_os_error(), Some(libc::EIO));
+    File::create(new.join("next")).expect("it is reported once");
 }
 
 /// Makes each change in a directory wait for the log.

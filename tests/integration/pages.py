@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
+from holds import until
+
 A, B = sys.argv[1:3]
 LIBC = ctypes.CDLL(None, use_errno=True)
 PIECE = 1 << 16
@@ -95,10 +97,7 @@ def expect(read: Reader, file: int, content: bytes) -> None:
 
 
 def await_rest(read: Reader, file: int, offset: int, content: bytes) -> None:
-    deadline = time.monotonic() + 10
-    while rest(read, file, offset) != content:
-        assert time.monotonic() < deadline, f"{read.__name__} stays behind"
-        time.sleep(0.01)
+    until(f"{read.__name__} catches up", lambda: rest(read, file, offset) == content)
 
 
 @contextmanager
@@ -267,12 +266,13 @@ def kept() -> None:
     """The kernel answers repeated reads, also after a close, until any mount changes the file."""
 
     def await_cached(content: bytes, file: int | None) -> None:
-        deadline, before = time.monotonic() + 10, -1
-        while before != (before := bytes_through_b()):
-            assert time.monotonic() < deadline, "each read reaches the mount"
-            time.sleep(0.03)
+        def is_cached() -> bool:
+            before = bytes_through_b()
             with open(f"{B}/kept", "rb") as again:
                 expect(pread, file or again.fileno(), content)
+            return bytes_through_b() == before
+
+        until("a read does not reach the mount", is_cached)
 
     def change(mount: str, size: int) -> bytes:
         with open(f"{mount}/kept", "r+b") as file:
@@ -330,6 +330,7 @@ def racing_reads(is_leased: bool = False) -> None:
             os.pwrite(file, bytes([number]), 0)
             os.write(file, b"x" * 50)
             done[0] = number
+            # Sleep: the writes meet the readers at different steps.
             time.sleep(number % 4 / 200)
 
     def read(file: int) -> None:
@@ -340,7 +341,7 @@ def racing_reads(is_leased: bool = False) -> None:
 
     with shared(bytes(1)) as (a, b):
         if is_leased:
-            # Waits for the end of the write lease.
+            # Sleep: the writer returns its right after a second without a write.
             time.sleep(1.5)
             b = os.open(os.readlink(f"/proc/self/fd/{b}"), os.O_RDONLY)
         together(partial(write, a), *[partial(read, b)] * 3)

@@ -14,7 +14,7 @@ fn check(mounts: [&Path; 2], names: &str) {
 }
 
 fn checks(mounts: [&Path; 2], names: &str) -> Program {
-    let python = Program::new("python3").args(["-c", include_str!("pages.py")]);
+    let python = Program::python("integration/pages.py");
     python.args(mounts).args(names.split(' ')).within(2 * MINUTE)
 }
 

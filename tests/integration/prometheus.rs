@@ -17,12 +17,14 @@ use std::time::{Duration, Instant};
 use ministry_telemetry::dashboards::{self, Dashboard};
 use ministry_tests::bucket::Bucket;
 use ministry_tests::cluster::binaries;
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::process::{Process, Spawner};
 use ministry_tests::sizes::is_long;
 use ministry_tests::tiers;
 use ministry_tests::{Cluster, Plan, Program, sandbox, tree, wait};
 use serde_json::Value;
 
+use crate::own_directories::stop_with_unsent;
 use crate::{MINUTE, diverged, late_writes, overload, text, tool};
 
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yml");
@@ -168,7 +170,7 @@ fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let (bucket, plan) = (Bucket::start(), Plan { nodes: 3, ..Plan::default() });
     let mut cluster = bucket.cluster(Plan { disk_bytes: Some(DISK_BYTES), ..plan });
     let address = cluster.ports().spare(1);
-    cluster.add_mount_with(&format!("metrics={address},cache=full"));
+    cluster.add_mount_with(&format!("metrics={address},cache=full,{HOLD_POINTS}"));
     let mut prometheus = Prometheus::start(&cluster, &address);
     the_overview_counts_changes_that_are_written_behind(&cluster, &prometheus);
     work(&cluster);
@@ -287,22 +289,16 @@ fn falsify_a_state(cluster: &mut Cluster, prometheus: &mut Prometheus) {
     prometheus.fires(&["StateReplaced"], || drop(cluster.ctl(&["scrub"]).ok()));
 }
 
-/// The mount stands still until its session has ended. It may have sent everything just before.
+/// The mount stands still with unsent changes until its session has ended.
 fn stop_a_mount(cluster: &mut Cluster, prometheus: &mut Prometheus) {
-    let has_lost = (0..5).any(|round| {
-        let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("new-{round}")));
-        fs::create_dir(&here).unwrap();
-        File::create(here.join("synced")).unwrap().sync_all().unwrap();
-        (0..50).for_each(|name| drop(File::create(here.join(name.to_string())).unwrap()));
-        cluster.mount_process(1).process().signal(libc::SIGSTOP);
-        let arrived = fs::read_dir(&there).unwrap().count();
-        // Otherwise the mount would apply its changes when it returns.
-        fs::remove_dir_all(there).unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGCONT);
-        let _lost = File::open(here).and_then(|directory| directory.sync_all());
-        arrived <= 50
-    });
-    assert!(has_lost, "the mount was never stopped in time");
+    let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join("new"));
+    fs::create_dir(&here).unwrap();
+    File::create(here.join("synced")).unwrap().sync_all().unwrap();
+    stop_with_unsent(cluster, 1, || drop(File::create(here.join("unsent")).unwrap()));
+    // Otherwise the mount would apply its changes when it returns.
+    fs::remove_dir_all(there).unwrap();
+    cluster.mount_process(1).process().signal(libc::SIGCONT);
+    let _lost = File::open(here).and_then(|directory| directory.sync_all());
     prometheus.fires(&["MountLostData"], || {});
 }
 

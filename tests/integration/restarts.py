@@ -1,6 +1,6 @@
 """Runs programs on a mount that is paused, upgraded or killed.
 
-    restarts.py pause|upgrade|kill COUNT DIRECTORY OTHER_VIEW MOUNT_POINT HOLDER MINISTRYCTL
+    restarts.py pause|upgrade|kill COUNT DIRECTORY OTHER_VIEW MOUNT_POINT MINISTRYCTL
 
 COUNT is the number of rounds, or the seconds of a pause. Only a kill may cause errors. Whatever a
 sync has confirmed must be in the other view afterwards.
@@ -21,7 +21,9 @@ import tempfile
 import time
 from pathlib import Path
 
-MODE, COUNT, HERE, THERE, MOUNT, HOLDER, CTL = sys.argv[1:]
+from holds import until
+
+MODE, COUNT, HERE, THERE, MOUNT, CTL = sys.argv[1:]
 HERE, THERE = Path(HERE), Path(THERE)
 FAILED = 3
 PATIENCE = 100
@@ -38,6 +40,7 @@ def appends(numbers):
         batch = list(itertools.islice(numbers, 9))
         for number in batch:
             assert os.write(file, record(number)) == 200
+            # Sleep: a disturbance must often meet writes that are not synced.
             time.sleep(0.003)
         os.fsync(file)
         yield batch
@@ -47,6 +50,7 @@ def closed_files(numbers):
     for number in numbers:
         path = HERE / "files" / str(number)
         path.write_bytes(record(number) * 30)
+        # Sleep: a disturbance must often meet a closed file that is not synced.
         time.sleep(0.01)
         with path.open("rb") as file:
             os.fsync(file.fileno())
@@ -66,6 +70,7 @@ def mapping(numbers):
     memory = mmap.mmap(file, 0)
     for number in numbers:
         memory[:200] = record(number)
+        # Sleep: a disturbance must often meet a dirty page.
         time.sleep(0.02)
         memory.flush()
         assert os.pread(file, 200, 0) == record(number)
@@ -130,6 +135,7 @@ class Load:
             os.write(self.confirmed, b"".join(b"%d " % number for number in batch))
             self.longest.value = max(self.longest.value, time.monotonic() - self.last.value)
             self.last.value = time.monotonic()
+            # Sleep: leaves the cores to the other loads.
             time.sleep(0.01)
 
     def has_worked_since(self, moment):
@@ -149,11 +155,13 @@ def await_progress(loads):
     began = time.monotonic()
     while idle := [load.steps for load in loads if not load.has_worked_since(began + 0.1)]:
         assert time.monotonic() < began + PATIENCE, f"{idle} hang"
+        # Sleep: the pause between two looks.
         time.sleep(0.01)
 
 
 def worker():
-    return int(subprocess.check_output(["pgrep", "-nP", HOLDER, "ministryctl"]))
+    ask = [CTL, "mount", "--worker", MOUNT]
+    return int(until("a worker serves", lambda: subprocess.run(ask, capture_output=True, check=False).stdout))
 
 
 def disturb():
@@ -165,6 +173,7 @@ def disturb():
         os.kill(old, signal.SIGKILL)
     else:
         os.kill(old, signal.SIGSTOP)
+        # Sleep: the length of the pause is what the test is about.
         time.sleep(int(COUNT))
         os.kill(old, signal.SIGCONT)
 
@@ -176,6 +185,7 @@ def main():
     await_progress(loads)
     waiting, pauses = start(waiter), []
     for _ in range(1 if MODE == "pause" else int(COUNT)):
+        # Sleep: each disturbance meets the loads at other steps.
         time.sleep(random.uniform(0.05, 0.3))
         for load in loads:
             load.longest.value = 0
@@ -184,7 +194,7 @@ def main():
         pauses.append(max(load.longest.value for load in loads))
         if has_ended(waiting):
             waiting = start(waiter)
-    # By then, the cluster would have freed the removed file.
+    # Sleep: by then, the cluster would have freed the removed file.
     time.sleep(3)
     await_progress(loads)
     appended, closed, inserted, *_ = (load.end() for load in loads)

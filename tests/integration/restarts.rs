@@ -1,18 +1,18 @@
 //! A mount outlives pauses, upgrades and crashes of its process.
 
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::sizes::size;
-use ministry_tests::{Cluster, Program, cluster};
+use ministry_tests::{Cluster, Program, cluster, sandbox, wait};
 
 use crate::MINUTE;
 
-/// Runs a script with the mounts `$A` and `$B`. `worker` prints the process that serves the first.
+/// Runs a script with the mounts `$A` and `$B`. It can use the functions of `restarts.sh`.
 fn shell(options: &str, script: &str) {
     let mut cluster = Cluster::light(1);
     let number = cluster.add_mount_with(options);
     let holder = cluster.mount_process(number).process().top_id();
-    let helpers =
-        r#"exec 9>&2; BASH_XTRACEFD=9; set -x; worker() { pgrep -nP "$HOLDER" ministryctl; }"#;
-    let printed = Program::script(&format!("{helpers}\n{script}"))
+    let printed = Program::script(&format!("source \"$SCRIPTS/restarts.sh\"\n{script}"))
+        .with_holds()
         .dir(&cluster.scratch())
         .env("A", cluster.mount(number))
         .env("B", cluster.mount(0))
@@ -20,7 +20,7 @@ fn shell(options: &str, script: &str) {
         .env("HOLDER", holder.to_string())
         .env("CTL", cluster::binaries().join("ministryctl"))
         .env("MINISTRY_ADMIN", cluster.top().join("admin"))
-        .env("LOAD", include_str!("restarts.py"))
+        .env("SCRIPTS", ministry_tests::root().join("tests/integration"))
         .within(15 * MINUTE)
         .ok();
     println!("{printed}");
@@ -31,10 +31,26 @@ fn under_load(options: &str, mode: &str, count: u64) {
     let script = format!(
         r#"mkdir "$A/work" bound
         unshare -m sh -ec 'mount --bind "$A/work" bound
-            python3 -c "$LOAD" {mode} {count} bound "$B/work" "$A" "$HOLDER" "$CTL"'
+            python3 "$SCRIPTS/restarts.py" {mode} {count} bound "$B/work" "$A" "$CTL"'
         grep -h 'VmRSS\|RssAnon' /proc/$HOLDER/status"#
     );
     shell(options, &script);
+}
+
+#[test]
+fn a_mount_tells_its_worker_also_while_that_is_stopped_and_after_it_was_replaced() {
+    let script = r#"
+        fails_with 'not a mount point' "$CTL" mount --worker .
+        serves() { test "$(ps -o ppid= -p "$1")" -eq "$HOLDER"; grep -x requests /proc/"$1"/task/*/comm; }
+        first=$("$CTL" mount --worker "$A"); serves "$first"
+        kill -STOP "$first"; test "$("$CTL" mount --worker "$A")" = "$first"; kill -CONT "$first"
+        "$CTL" mount --upgrade "$A"
+        second=$("$CTL" mount --worker "$A"); test "$second" != "$first"; serves "$second"
+        crash "$second"; serves "$(worker)"
+        if test "$UID" = 0; then
+            fails_with 'outside this PID namespace' unshare --pid --fork "$CTL" mount --worker "$A"
+        fi"#;
+    shell("", script);
 }
 
 #[test]
@@ -63,11 +79,11 @@ fn a_crash_breaks_only_the_files_that_it_may_have_harmed() {
     let script = r#"
         cd "$A"; for name in read locked written closed removed; do seq 9999 > $name; done
         exec 3<read 4<locked 5>>written 6<removed; rm removed; flock 4; "$CTL" sync .
-        old=$(worker); echo more >> closed; echo more >&5; kill -KILL "$old"
-        until test "$(worker)" != "$old"; do sleep 0.1; done
+        old=$(worker); echo more >> closed; echo more >&5; crash "$old"
         fails_with Input/output cat <&4; flock -w 3 "$B/locked" true
         if ! sync closed; then sync closed; fails_with lost "$CTL" sync .; else grep more "$B/closed"; fi
         if echo last >&5; then grep more "$B/written"; fi
+        # Sleep: by then, the cluster would have freed the removed file.
         sleep 3; cmp "$B/read" <&3; cmp "$B/read" <&6"#;
     shell("", script);
 }
@@ -77,8 +93,7 @@ fn a_snapshot_whose_names_the_kernel_has_cached_can_be_listed_after_a_crash() {
     let script = r#"
         cd "$A"; mkdir -p deep/er; touch deep/er/file; "$CTL" snapshot create :/ one
         test -d .snapshots/one/deep/er
-        old=$(worker); kill -KILL "$old"
-        until test "$(worker)" != "$old"; do sleep 0.1; done
+        crash "$(worker)"
         test "$(ls .snapshots/one/deep/er)" = file"#;
     shell("", script);
 }
@@ -106,6 +121,7 @@ fn after_a_crash_the_mount_waits_for_its_credentials() {
     let script = r#"
         echo kept > "$A/file"; sync "$A/file"
         mv "$TOP"/clients/{client-1,away}; kill -KILL "$(worker)"
+        # This message is the only report that a mount without credentials can give.
         until grep 'the mount cannot serve yet.*no client credentials' "/proc/$HOLDER/fd/2"; do test -e "/proc/$HOLDER/fd/2"; sleep 0.5; done
         mv "$TOP"/clients/{away,client-1}; grep kept "$A/file""#;
     shell("", script);
@@ -117,36 +133,30 @@ fn a_lost_rename_fails_the_sync_of_both_files() {
         for signal in KILL STOP; do
             mkdir "$A/$signal"; cd "$A/$signal"; echo old > file; echo new > next; sync file next
             old=$(worker); cd /
-            python3 -c "import os, signal; os.rename('$OLDPWD/next', '$OLDPWD/file'); os.kill($old, signal.SIG$signal)"
+            with_unsent $signal "$old" "os.rename('$OLDPWD/next', '$OLDPWD/file')"
             if test $signal = STOP; then
                 fails_with 'not upgraded yet' "$CTL" mount --upgrade "$A" --timeout 100ms
-                touch "$B/STOP/other"; kill -CONT "$old"
+                overtake "$B/STOP"; kill -CONT "$old"
             fi
             until cd "$A/$signal"; do sleep 0.1; done
-            if grep old "$B/$signal/file"; then
-                fails_with Input/output sync file; fails_with Input/output sync next
-            fi
+            grep old "$B/$signal/file"
+            fails_with Input/output sync file; fails_with Input/output sync next
             sync file || sync file
         done"#;
-    shell("permissions=kernel", script);
+    shell(&format!("permissions=kernel,{HOLD_POINTS}"), script);
 }
 
 #[test]
 fn the_sync_of_a_path_fails_if_a_crash_has_brought_its_old_file_back() {
     let script = r#"
-        losses=0
-        for top in "$A"/{1..5}; do
-            old=$(worker); mkdir -p "$top/sub"; echo old | tee "$top/file" > "$top/sub/file"; sync "$A" || sync "$A"
-            python3 -I -c "import os; os.chdir('$top'); [os.mknod(name) for name in 'abcdefgh']
-os.rename('sub', 'away'); os.unlink('file'); os.kill($old, 9)"
-            until ls "$top"; do sleep 0.1; done
-            for path in "$top"/{sub/file,file}; do
-                if grep old "$path"; then fails_with Input/output sync "$path"; sync "$path"; losses=$((losses + 1)); fi
-            done
-            test $losses = 0 || break
-        done
-        test $losses != 0"#;
-    shell("", script);
+        top=$A/top; old=$(worker)
+        mkdir -p "$top/sub"; echo old | tee "$top/file" > "$top/sub/file"; sync "$A"
+        with_unsent KILL "$old" "os.chdir('$top'); os.rename('sub', 'away'); os.unlink('file')"
+        until ls "$top"; do sleep 0.1; done
+        for path in "$top"/{sub/file,file}; do
+            grep old "$path"; fails_with Input/output sync "$path"; sync "$path"
+        done"#;
+    shell(HOLD_POINTS, script);
 }
 
 #[test]
@@ -155,23 +165,30 @@ fn a_lost_lock_stops_all_descriptors_that_write_its_file_and_no_idle_directory()
         for signal in KILL STOP; do
             mkdir -p "$A/$signal"/{idle,busy}; touch "$A/$signal"/{idle,busy}/first
             exec 3>>"$A/file" 4>>"$A/file"; flock 3; "$CTL" sync "$A" || "$CTL" sync "$A"; old=$(worker)
-            python3 -I -c "import os, signal; os.mkdir('$A/$signal/busy/last'); os.kill($old, signal.SIG$signal)
-os.system('flock $B/file true; kill -CONT $old')" 3>&- 4>&-
+            # Each program that inherits these descriptors would wait for the stopped mount.
+            with_unsent $signal "$old" "os.mkdir('$A/$signal/busy/last')" \
+                "flock $B/file true && { test $signal = KILL || kill -CONT $old; }" 3>&- 4>&-
             until ls "$A"; do sleep 0.1; done
             fails_with Input/output sh -c '/bin/echo late >&4'
             echo anew >> "$A/file"; touch "$A/$signal/idle/next"; exec 3>&- 4>&-
         done
         fails grep late "$B/file""#;
-    shell("", script);
+    shell(HOLD_POINTS, script);
 }
 
 #[test]
 fn a_mount_that_cannot_restart_is_unmounted_when_it_is_stopped() {
     let mut cluster = Cluster::light(1);
     cluster.kill_all(false);
-    let holder = cluster.mount_process(0).process().top_id();
-    let script = format!(
-        r#"pkill -KILL -nP {holder} ministryctl; sleep 1; kill {holder}; while grep -F "$A" /proc/mounts; do sleep 0.2; done"#
-    );
-    Program::script(&script).env("A", cluster.mount(0)).within(MINUTE / 3).ok();
+    let mount = cluster.mount_process(0);
+    let (worker, holder) = (mount.process().id(), mount.process().top_id());
+    Program::new("kill").args(["-KILL", &worker.to_string()]).ok();
+    // The holder reaps a worker only after it has started the next one.
+    wait::until_true(MINUTE, "the worker is replaced", || {
+        !std::fs::exists(format!("/proc/{worker}")).unwrap()
+    });
+    Program::new("kill").arg(holder.to_string()).ok();
+    wait::until_true(MINUTE / 3, "it is unmounted", || {
+        sandbox::mounted_kind(mount.path()).is_none()
+    });
 }

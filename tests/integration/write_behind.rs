@@ -4,25 +4,34 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::mpsc::channel;
 
-use ministry_tests::{Cluster, Plan};
+use ministry_tests::hold::keep_writes;
+use ministry_tests::{Cluster, Plan, wait};
 
 use crate::budgets::sum;
 use crate::operator::get;
-use crate::own_directories::cluster;
+use crate::own_directories::{cluster, cluster_with_hold_points};
+use crate::{MINUTE, errno};
 
 const RECORD: usize = 1_000;
 /// Number of records after which a mount certainly keeps further ones.
 const RECORDS: usize = 20;
 
 /// Creates a file of some records and returns it. Later small writes are kept.
-fn begin(path: &std::path::Path) -> File {
+fn begin(path: &Path) -> File {
     let mut file = File::options().read(true).append(true).create(true).open(path).unwrap();
     for number in 0..RECORDS {
         file.write_all(&record(number)).unwrap();
     }
     file
+}
+
+/// Creates a file of some records that is durable, and opens it for overwrites.
+fn synced(path: &Path) -> File {
+    begin(path).sync_all().unwrap();
+    File::options().write(true).open(path).unwrap()
 }
 
 fn record(number: usize) -> Vec<u8> {
@@ -67,22 +76,40 @@ fn a_mount_that_reads_between_its_writes_keeps_the_file_for_itself() {
 
 #[test]
 fn an_operator_sees_who_writes_later() {
-    let (cluster, [here, there]) = cluster();
-    let leases = |path: &std::path::Path| -> Vec<String> {
-        let found = cluster.json(&["leases", path.to_str().unwrap()]);
-        let leases = found["leases"].as_array().unwrap().iter();
-        leases.map(|lease| lease["lease"].as_str().unwrap().to_owned()).collect()
+    let (cluster, [here, there]) = cluster_with_hold_points();
+    let lease = |path: &str, kind: &str| {
+        let found = cluster.json(&["leases", "--fs-path", path]);
+        found["leases"].as_array().unwrap().iter().find(|lease| lease["lease"] == kind).cloned()
     };
-    let _open = begin(&here.join("log"));
-    assert!(leases(&here.join("log")).contains(&"write-later".to_owned()));
-    fs::create_dir(here.join("new")).unwrap();
-    assert!(leases(&here.join("new")).contains(&"own-directory".to_owned()));
-    fs::read(there.join("log")).unwrap();
-    fs::read_dir(there.join("new")).unwrap();
-    assert!(!leases(&here.join("log")).contains(&"write-later".to_owned()));
-    assert!(!leases(&here.join("new")).contains(&"own-directory".to_owned()));
+    std::thread::scope(|scope| {
+        let ((is_kept, await_kept), (release, await_release)) = (channel(), channel::<()>());
+        let here = &here;
+        scope.spawn(move || {
+            // Each program that the test starts would close its copy of the file, and so wait for the held data.
+            // SAFETY: the call takes no memory, and this thread shares no descriptor with another one.
+            assert_eq!(unsafe { libc::unshare(libc::CLONE_FILES) }, 0);
+            let file = synced(&here.join("log"));
+            // Without unsent data, the mount would return its right after a second.
+            let _kept = keep_writes(here, &file);
+            is_kept.send(()).unwrap();
+            let _dropped = await_release.recv();
+        });
+        await_kept.recv().unwrap();
+        assert!(lease("/log", "write-later").is_some());
+        scope.spawn(|| fs::read(there.join("log")).unwrap());
+        wait::until_true(MINUTE, "the right is being taken back", || {
+            lease("/log", "write-later").is_some_and(|lease| lease["recalled"] == true)
+        });
+        drop(release);
+    });
+    assert_eq!(lease("/log", "write-later"), None);
     let text = cluster.ctl(&["leases", here.join("log").to_str().unwrap()]).ok();
     assert!(text.contains("last taken back"), "{text}");
+    fs::create_dir(here.join("new")).unwrap();
+    let found = cluster.json(&["leases", here.join("new").to_str().unwrap()]);
+    assert_eq!(found["leases"][0]["lease"], "own-directory", "{found}");
+    fs::read_dir(there.join("new")).unwrap();
+    assert_eq!(lease("/new", "own-directory"), None);
 }
 
 #[test]
@@ -119,36 +146,24 @@ fn each_record_is_there_for_the_other_mount_as_soon_as_it_is_written() {
 
 #[test]
 fn a_mount_that_stood_still_does_not_write_over_newer_data() {
-    let (mut cluster, [here, there]) = cluster();
-    for _ in 0..20 {
-        let path = here.join("log");
-        let file = begin(&path);
-        file.sync_all().unwrap();
-        let ours = File::options().write(true).open(&path).unwrap();
-        ours.write_all_at(b"later", 0).unwrap();
-        cluster.mount_process(0).process().signal(libc::SIGSTOP);
-        let began = Instant::now();
-        let mut first = [0; 5];
-        let theirs = File::options().read(true).write(true).open(there.join("log")).unwrap();
-        theirs.read_exact_at(&mut first, 0).unwrap();
-        let waited = began.elapsed();
-        theirs.write_all_at(b"newer", 0).unwrap();
-        theirs.sync_all().unwrap();
-        cluster.mount_process(0).process().signal(libc::SIGCONT);
-        let lost = ours.sync_all();
-        std::thread::sleep(Duration::from_millis(100));
-        for side in [&here, &there] {
-            assert_eq!(fs::read(side.join("log")).unwrap()[..5], *b"newer");
-        }
-        if &first != b"later" {
-            assert_eq!(lost.unwrap_err().raw_os_error(), Some(libc::EIO));
-            assert!(waited < Duration::from_secs(15), "the other mount waited for {waited:?}");
-            return;
-        }
-        // The mount was faster, and its data is older than that of the other one.
-        fs::remove_file(there.join("log")).unwrap();
+    let (mut cluster, [here, there]) = cluster_with_hold_points();
+    let ours = synced(&here.join("log"));
+    let kept = keep_writes(&here, &ours);
+    ours.write_all_at(b"later", 0).unwrap();
+    cluster.mount_process(0).process().signal(libc::SIGSTOP);
+    drop(kept);
+    // The other mount gets the file although the first one never answers.
+    let theirs = File::options().read(true).write(true).open(there.join("log")).unwrap();
+    let mut first = [0; 5];
+    theirs.read_exact_at(&mut first, 0).unwrap();
+    assert_ne!(&first, b"later");
+    theirs.write_all_at(b"newer", 0).unwrap();
+    theirs.sync_all().unwrap();
+    cluster.mount_process(0).process().signal(libc::SIGCONT);
+    assert_eq!(errno(ours.sync_all()), libc::EIO);
+    for side in [&here, &there] {
+        assert_eq!(fs::read(side.join("log")).unwrap()[..5], *b"newer");
     }
-    panic!("the mount was never stopped in time");
 }
 
 /// Writes a page with `io_submit`, and returns the result or the negative error number.

@@ -43,6 +43,7 @@ def start():
         try:
             given = done(hello)[8:24]
         except ConnectionError:
+            # Sleep: the pause between two attempts to reach the starting server.
             time.sleep(0.1)
             continue
         done(words(SETCLIENTID_CONFIRM) + given)

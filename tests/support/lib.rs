@@ -10,6 +10,7 @@
 pub mod bucket;
 pub mod cluster;
 mod fake_clock;
+pub mod hold;
 pub mod library;
 pub mod load;
 pub mod loop_disk;
@@ -29,6 +30,7 @@ pub mod tiers;
 pub mod tree;
 pub mod upheaval;
 pub mod wait;
+mod worker;
 
 pub use cluster::{Cluster, Plan};
 pub use program::{Ended, Program};

@@ -1,16 +1,22 @@
 //! A mount of a cluster: a child process `ministryctl mount --foreground`.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use crate::cluster::binaries;
 use crate::network::{Host, Network};
 use crate::process::{Process, Spawner};
-use crate::{needs, sandbox, threads, wait};
+use crate::worker::Worker;
+use crate::{hold, needs, sandbox, threads, wait};
 
 /// With this option, which the program ignores, a mount runs in a PID namespace of its own.
 pub const OWN_PID_NAMESPACE: &str = "x-own-pid-namespace";
+
+/// With this one, a test can [hold](crate::hold) the work of a mount.
+pub const HOLD_POINTS: &str = "x-hold-points";
 
 /// The start of another such option, whose value goes to the mount's switch for tests.
 const DELAYS: &str = "x-delays=";
@@ -80,6 +86,12 @@ impl Mount {
                 command.env("MINISTRY_TEST_DELAYS", delays);
             }
         }
+        if options.contains(HOLD_POINTS) {
+            let folder = hold::folder_of(path);
+            let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+            made.expect("the folder of the hold points can be made");
+            command.env("MINISTRY_TEST_HOLD_POINTS", folder);
+        }
         if let Some(group) = options.split(',').find_map(|one| one.strip_prefix(GROUP)) {
             command.gid(group.parse().expect("the number of a group"));
         }
@@ -88,12 +100,16 @@ impl Mount {
             network.enter(&mut command, host);
         }
         let mut process = spawner.start(command, log);
-        wait::until_true(Duration::from_secs(30), "the mount is there", || {
+        process.worker = Some(Worker::of(path));
+        // The mounts of the oldest releases have no worker.
+        let has_worker = ministryctl.starts_with(binaries());
+        wait::until_true(Duration::from_secs(60), "the mount serves", || {
             if let Some(status) = process.ended() {
                 let log = std::fs::read_to_string(log).unwrap_or_default();
                 panic!("ministryctl mount ended: {status}\n{log}");
             }
             sandbox::mounted_kind(path).as_deref() == Some("fuse.ministry")
+                && (!has_worker || process.id() != process.top_id())
         });
         Mount { path: path.to_owned(), process: Some(process) }
     }

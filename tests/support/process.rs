@@ -11,6 +11,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use crate::worker::Worker;
+
 type Order = (Command, mpsc::Sender<std::io::Result<Child>>);
 
 /// Starts processes that are killed when it is dropped.
@@ -45,7 +47,7 @@ impl Spawner {
         self.orders.send((command, answer)).expect("the spawner lives");
         let child = started.recv().expect("the spawner answers");
         let child = child.unwrap_or_else(|error| panic!("cannot start {program}: {error}"));
-        Process { child, log: log.to_owned(), paused: false }
+        Process { child, log: log.to_owned(), paused: false, worker: None }
     }
 }
 
@@ -73,6 +75,8 @@ pub struct Process {
     child: Child,
     log: PathBuf,
     paused: bool,
+    /// Set for a mount.
+    pub(crate) worker: Option<Worker>,
 }
 
 impl Process {
@@ -81,17 +85,9 @@ impl Process {
         self.child.id()
     }
 
-    /// Returns the id of the process that does the work: for a mount, that of its newest worker.
+    /// Returns the id of the process that does the work: for a mount, that of its worker, if one serves.
     pub fn id(&self) -> u32 {
-        let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
-        let is_mount = |id: &u32| read(format!("/proc/{id}/comm")) == "ministryctl\n";
-        let child = |parent: &u32| {
-            let children = read(format!("/proc/{parent}/task/{parent}/children"));
-            children.split(' ').flat_map(str::parse).rfind(is_mount)
-        };
-        // The holder and the worker. A child of the worker has their name too, until it runs its own program.
-        let mount = std::iter::successors(Some(self.top_id()), child).filter(is_mount).take(2);
-        mount.last().unwrap_or(self.top_id())
+        self.worker.as_ref().and_then(|worker| worker.id(self.top_id())).unwrap_or(self.top_id())
     }
 
     /// Returns the path of the log.

@@ -77,6 +77,17 @@ impl Program {
         shell.arg(format!("{ASSERTIONS}{MOUNT_PROCESSES}{text}"))
     }
 
+    /// Creates a Python program from its path below `tests`. It can import `holds`.
+    pub fn python(script: &str) -> Program {
+        Program::new("python3").arg(crate::root().join("tests").join(script)).with_holds()
+    }
+
+    /// Lets the Python programs that this one runs import `holds`.
+    pub fn with_holds(self) -> Program {
+        let support = crate::root().join("tests/support");
+        self.env("PYTHONPATH", support).env("PYTHONDONTWRITEBYTECODE", "1")
+    }
+
     /// Runs the program in new mount and process namespaces, so that its mounts and background
     /// processes end with it.
     pub fn isolated(self) -> Program {

@@ -44,6 +44,7 @@ def until(what, look):
                 return found
         except (OSError, LookupError) as error:
             last = error
+        # Sleep: the pause between two looks.
         time.sleep(1)
     events = [event["message"] for event in api(f"{OURS}/events")["items"]]
     logs = [log.read_text()[-1000:] for log in Path("/var/log/pods").glob("*/*/*.log")]

@@ -1,8 +1,7 @@
 """Checks a mount with kernel_cache=full.
 
-Arguments: its path, that of another mount, and the checks. Where a check needs it, $HOLDER is the mount's first process,
-$CTL is ministryctl, $THIRD is a further mount,
-and the file "wanted" asks the test for an event, which removes it afterwards.
+Arguments: its path, that of another mount, and the checks. The first mount has hold points, and serves $METRICS.
+$CTL is ministryctl. The file "wanted" asks the test for an event, which removes it afterwards.
 """
 
 import ctypes
@@ -13,16 +12,21 @@ import stat
 import struct
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from timeit import timeit
 from urllib.request import urlopen
+
+from holds import PATIENCE, Call, Hold, await_kernel_lock, halt, until
 
 A, B = Path(sys.argv[1]), Path(sys.argv[2])
 NAMES = ["renamed", "removed", "grown", "closed", "linked", "inner"]
 ABSENT = ["new", "created"]
+LOG = "grown"
+# Seconds after which the kernel's short timeouts and the read lease have run out.
+REST = 0.45
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -35,9 +39,27 @@ def requests():
     return sum(count("ministry_fuse_operation_seconds_count", label) for label in ["lookup", "getattr"])
 
 
+def waits():
+    """Returns the number of requests that have found their gate shut."""
+    return count("ministry_fuse_kernel_waits_total")
+
+
+def refusals(operation="getattr"):
+    return count("ministry_fuse_errors_total", operation)
+
+
 def worker():
-    found = subprocess.run(["pgrep", "-nP", os.environ["HOLDER"], "ministryctl"], capture_output=True, check=False)
-    return int(found.stdout or 0)
+    ask = [os.environ["CTL"], "mount", "--worker", A]
+    return int(until("a worker serves", lambda: subprocess.run(ask, capture_output=True, check=False).stdout))
+
+
+def upgrade():
+    subprocess.run([os.environ["CTL"], "mount", "--upgrade", A], check=True, stdout=sys.stderr)
+
+
+def rest():
+    # Sleep: the kernel does not show when a timeout ends. A longer rest does no harm.
+    time.sleep(REST)
 
 
 def look(directory):
@@ -61,17 +83,26 @@ def prepare(name):
 
 
 def warm(here):
-    """Returns when names and files need no request after a rest, and the gates are open."""
-    for _ in range(60):
+    """Returns when the names and files have long timeouts, so that they need no request after a rest."""
+
+    def is_warm():
         for _ in range(3):
             look(here)
-        time.sleep(0.45)
+        rest()
         before = requests()
         seen = look(here)
         # One for the root, one for the directory, one for `inner`, and one for a file with two names.
-        if requests() <= before + 3 + (seen["linked"][2] > 1):
-            return
-    raise AssertionError(f"{here} gets no long timeouts for {seen}")
+        return requests() <= before + 3 + (seen["linked"][2] > 1)
+
+    until(f"{here} gets long timeouts", is_warm)
+
+
+def is_kept_absent(path):
+    """Returns whether an absent name needs no lookup after a rest."""
+    assert not path.exists()
+    rest()
+    with Hold(A, f"lookup-{path.name}"):
+        return bool(wait([Call(path.exists)], 1).done)
 
 
 def change(there):
@@ -102,7 +133,7 @@ def around(name, event):
 
 def paused(work):
     process = worker()
-    os.kill(process, signal.SIGSTOP)
+    halt(process)
     try:
         return work()
     finally:
@@ -114,7 +145,7 @@ def running():
 
 
 def resting():
-    around("resting", lambda work: (time.sleep(0.5), work()))
+    around("resting", lambda work: (rest(), work()))
 
 
 def stopped():
@@ -142,108 +173,98 @@ def asked_while_stopped():
         assert all(answer.result() for answer in paused(ask))
 
 
+def under_the_lock(name, point, call):
+    """Holds a call at a request that it makes with its directory locked, and shuts the gate. Returns whether it was refused."""
+    here, there = prepare(name)
+    directory = os.open(here, os.O_RDONLY)
+    rest()
+    waited, refused = waits(), refusals()
+    with Hold(A, point) as hold:
+        locking = Call(call, here, directory)
+        hold.await_arrival()
+        hold.let_others_pass()
+        os.truncate(there / "grown", 10)
+        asked = Call((here / "grown").stat)
+        until("the stat waits at the gate", lambda: waits() > waited)
+    locking.result()
+    assert asked.result().st_size == 10
+    assert waits() >= waited + 2, f"{name}: the call has not met the shut gate"
+    return refusals() > refused
+
+
 def asked_under_the_lock():
-    """Each call locks its directory while the gate is open, and asks for the attributes when it is shut."""
-    calls = {
-        "path": lambda here, _: (here / "made").mkdir(),
-        "descriptor": lambda _, directory: os.setxattr(directory, "user.made", b"1"),
-    }
-    refused = count("ministry_fuse_errors_total", "getattr")
-    for name, call in calls.items():
-        here, there = prepare(f"locked-{name}")
-        directory = os.open(here, os.O_RDONLY)
-        # The call with a path can miss the open gate on a busy machine.
-        for turn in range(20):
-            warm(here)
-            with ThreadPoolExecutor() as pool:
-
-                def race(here=here, there=there, call=call, directory=directory, turn=turn):
-                    if call is calls["descriptor"]:
-                        time.sleep(0.4)
-                    made = pool.submit(call, here, directory)
-                    os.truncate(there / "grown", turn + 10)
-                    return made, pool.submit(lambda: (here / "grown").stat().st_size)
-
-                made, size = paused(race)
-                made.result(30)
-                assert size.result(30) == turn + 10
-            if name == "descriptor" or count("ministry_fuse_errors_total", "getattr") > refused:
-                break
-            (here / "made").rmdir()
-        else:
-            raise AssertionError("no call has asked under the lock")
+    assert under_the_lock("path", "lookup-made", lambda here, _: (here / "made").mkdir())
+    assert not under_the_lock("descriptor", "getattr", lambda _, directory: os.setxattr(directory, "user.made", b"1"))
 
 
 def bound_under_the_lock():
     """The kernel does not repeat this call."""
-    here, there = prepare("bound")
-    for turn in range(3):
-        warm(here)
-        with ThreadPoolExecutor() as pool, socket.socket(socket.AF_UNIX) as listener:
+    with socket.socket(socket.AF_UNIX) as listener:
+        assert not under_the_lock("bound", "lookup-socket", lambda here, _: listener.bind(str(here / "socket")))
 
-            def race(turn=turn, listener=listener):
-                bound = pool.submit(listener.bind, str(here / f"socket{turn}"))
-                os.truncate(there / "grown", turn + 10)
-                return bound
 
-            paused(race).result(30)
+def locked_by_path():
+    """This call locks a directory without passing its gate, also when it is repeated."""
+
+    def call(_, directory):
+        # No request comes before the lock on this path.
+        os.setxattr(f"/proc/self/fd/{directory}", "user.made", b"1")
+
+    assert under_the_lock("xattr", "getattr", call)
 
 
 def behind_slow_lookups():
     """Lookups keep two directories of a path locked. The kernel would repeat a call for only one of them."""
-    # On a busy machine, a writer may lack its lease when it is stopped.
-    assert any(call_if_lookups_are_slow(f"slow{turn}") for turn in range(10)), "no lookup is slow"
-
-
-def call_if_lookups_are_slow(name):
-    here, there = prepare(name)
-    directories, third = [Path(), Path("inner")], Path(os.environ["THIRD"]) / name
-    for at in directories:
-        (there / at / "written").write_bytes(bytes(9999))
-    warm(here)
-    assert not (here / "inner/new").exists()
-    writers = [os.open(third / at / "written", os.O_WRONLY | os.O_APPEND) for at in directories]
-    for writer in 9 * writers:
-        os.write(writer, b"more")
-    refused, process = count("ministry_fuse_errors_total", "getattr"), int(os.environ["THIRD_WORKER"])
-    os.kill(process, signal.SIGSTOP)
-    with ThreadPoolExecutor() as pool:
-        try:
-            lookups = [pool.submit((here / at / "written").stat) for at in directories]
-            time.sleep(0.1)
-            for at in directories:
-                (there / at / "new").mkdir()
-            made = pool.submit((here / "inner/made").write_text, "x")
-            time.sleep(0.5)
-            are_slow = not any(lookup.done() for lookup in lookups)
-        finally:
-            os.kill(process, signal.SIGCONT)
-        made.result(30)
-    assert not are_slow or count("ministry_fuse_errors_total", "getattr") == refused
-    return are_slow
+    here, there = prepare("slow")
+    until("the kernel keeps an absent name", lambda: is_kept_absent(here / "inner/new"))
+    with Hold(A, "lookup-first") as first, Hold(A, "lookup-second") as second:
+        lookups = [Call((here / name).exists) for name in ["first", "inner/second"]]
+        first.await_arrival()
+        second.await_arrival()
+        for at in [there, there / "inner"]:
+            (at / "new").mkdir()
+        waited, refused = waits(), refusals()
+        made = Call((here / "inner/made").write_text, "x")
+        until("the call waits at the gate", lambda: waits() > waited)
+        # Ten times as long as a call may wait at a gate that has no lookup.
+        assert not wait([made], 0.5).done and refusals() == refused
+    made.result()
+    assert not any(lookup.result() for lookup in lookups)
 
 
 def replaced_during_a_rename():
     """The kernel gives the new name the object that the old name had at its lookup. `truncate` asks for no attributes of it."""
-    for turn in range(8):
-        here, there = prepare(f"overtaken{turn}")
-        for _ in range(3):
-            look(here), look(here / "inner")
-        with ThreadPoolExecutor() as pool:
+    here, there = prepare("overtaken")
+    refused = refusals("rename")
+    with Hold(A, "lookup-target") as lookup, Hold(A, "rename") as rename:
+        renamed = Call((here / "renamed").rename, here / "inner/target")
+        lookup.await_arrival()
+        emptied = Call(os.truncate, here / "inner/target", 0)
+        await_kernel_lock(emptied.thread.native_id)
+        lookup.release()
+        rename.await_arrival()
+        exchange(there / "grown", there / "renamed")
+    renamed.result()
+    assert isinstance(emptied.exception(PATIENCE), FileNotFoundError | None)
+    assert (there / "grown").read_text() == "old", "a file was emptied that never had the name"
+    assert refusals("rename") > refused, "the old name had no long timeout"
 
-            def race(here=here, there=there):
-                """The first call takes the lock, and the second passes the open gate and waits for it."""
-                calls = [
-                    lambda: (here / "renamed").rename(here / "inner/target"),
-                    lambda: os.truncate(here / "inner/target", 0),
-                    lambda: exchange(there / "grown", there / "renamed"),
-                ]
-                return [(pool.submit(call), time.sleep(0.02))[0] for call in calls]
 
-            renamed, emptied, exchanged = paused(race)
-            renamed.result(30)
-            assert all(isinstance(of.exception(30), FileNotFoundError | None) for of in [emptied, exchanged])
-        assert (there / "grown").read_text() == "old", "a file was emptied that never had the name"
+def looked_up_between_attempts():
+    """Another thread looks the names up between the two attempts of a rename."""
+    here, _ = prepare("between")
+    directory, refused = os.open(here, os.O_PATH), refusals("rename")
+    with Hold(A, "rename") as first_attempt:
+        exchanged = Call(exchange, here / "renamed", here / "grown")
+        first_attempt.await_arrival()
+        # The second attempt looks each part of its path up again.
+        with Hold(A, "lookup-between") as second_attempt:
+            first_attempt.release()
+            second_attempt.await_arrival()
+            for name in 3 * ["renamed", "grown"]:
+                os.stat(name, dir_fd=directory)
+    exchanged.result()
+    assert refusals("rename") == refused + 1
 
 
 def renamed_beside_lookups():
@@ -254,6 +275,7 @@ def renamed_beside_lookups():
         (there / pair[0].parent).mkdir(parents=True)
         for name in pair:
             (there / name).touch()
+    # Sleep: these recalls keep the directories without timeouts for a second.
     time.sleep(1)
     current = [pairs[0]]
 
@@ -274,7 +296,7 @@ def renamed_beside_lookups():
     with ThreadPoolExecutor(4) as pool:
         calls = [pool.submit(call) for call in [rename, look_up, look_up, look_up]]
         while not wait(calls, 0.1).done:
-            subprocess.run([os.environ["CTL"], "mount", "--upgrade", A], check=True, stdout=sys.stderr)
+            upgrade()
         for call in calls:
             call.result()
 
@@ -289,42 +311,20 @@ def checked(result):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
-def at_a_stalled_gate(name, caller, call):
-    """Makes a call after a log was rotated, while a rename has the lock and waits for that of another directory."""
-    # On a busy machine, the writer can lose its lease before it is stopped.
-    for turn in range(10):
-        if call_if_stalled(f"{name}{turn}", caller, call):
-            return B / f"{name}{turn}"
-    raise AssertionError("no gate has stalled")
-
-
-def call_if_stalled(name, caller, call):
+@contextmanager
+def stalled_gate(name):
+    """Rotates a log, while a rename has the lock of its directory and waits for that of another one."""
     here, there = prepare(name)
-    (there / "inner/slow").write_bytes(bytes(9999))
-    (there / "log").touch()
-    warm(here)
-    for _ in range(3):
-        (here / "log").stat()
-    writer = os.open(Path(os.environ["THIRD"]) / name / "inner/slow", os.O_WRONLY | os.O_APPEND)
-    times = [timeit(lambda: os.write(writer, b"more"), number=1) for _ in range(9)]
-    process, slow = int(os.environ["THIRD_WORKER"]), []
-    os.kill(process, signal.SIGSTOP)
-    with ThreadPoolExecutor() as pool:
-        try:
-            for one in [(here / "inner/slow").unlink, lambda: (here / "renamed").rename(here / "inner/moved")]:
-                slow.append(pool.submit(one))
-                time.sleep(0.1)
-            (there / "log").rename(there / "rotated")
-            (there / "log").touch()
-            time.sleep(0.3)
-            called = [] if slow[-1].done() else [caller.submit(call, here)]
-            if not called:
-                print(f"{name}: no stall: {slow}, after writes of {times} s by {process}", file=sys.stderr)
-            wait(called, 1)
-        finally:
-            os.kill(process, signal.SIGCONT)
-    os.close(writer)
-    return [one.result(30) for one in called]
+    with Hold(A, "mkdir") as hold:
+        made = Call((here / "inner/made").mkdir)
+        hold.await_arrival()
+        renamed = Call((here / "renamed").rename, here / "inner/moved")
+        await_kernel_lock(renamed.thread.native_id)
+        (there / LOG).rename(there / "rotated")
+        (there / LOG).touch()
+        yield here
+    made.result()
+    renamed.result()
 
 
 def after_a_repeated_call():
@@ -335,12 +335,20 @@ def after_a_repeated_call():
             (here / "new").chmod(0o600)
 
     def append(here):
-        with (here / "log").open("a") as log:
+        with (here / LOG).open("a") as log:
             log.write("line")
 
     with ThreadPoolExecutor(1) as caller:
-        at_a_stalled_gate("repeated", caller, fail)
-        assert (at_a_stalled_gate("next", caller, append) / "log").read_text() == "line"
+        thread = caller.submit(threading.get_native_id).result()
+        for name, call in [("repeated", fail), ("next", append)]:
+            with stalled_gate(name) as here:
+                refused = refusals()
+                called = caller.submit(call, here)
+                until(f"{name}: the call is refused", lambda before=refused: refusals() > before)
+                # Its repetition passes the gate, and must look its name up.
+                await_kernel_lock(thread)
+            called.result(PATIENCE)
+    assert (B / "next" / LOG).read_text() == "line"
 
 
 def not_repeated():
@@ -350,8 +358,13 @@ def not_repeated():
         created = 0x100
         checked(LIBC.inotify_add_watch(LIBC.inotify_init(), bytes(here), created))
 
-    with ThreadPoolExecutor(1) as caller:
-        at_a_stalled_gate("watched", caller, watch)
+    with stalled_gate("watched") as here:
+        waited = waits()
+        watched = Call(watch, here)
+        until("the call waits at the gate", lambda: waits() > waited)
+        # Longer than the second after which an unknown call is refused.
+        assert not wait([watched], 1.5).done, watched.exception()
+    watched.result()
 
 
 def copied_up():
@@ -363,7 +376,7 @@ def copied_up():
         (lower / "inner" / str(number)).touch()
     options = f"lowerdir={lower},upperdir={upper},workdir={A / 'work'},volatile"
     subprocess.run(["mount", "-t", "overlay", "overlay", "-o", options, merged], check=True)
-    is_done = False
+    is_done, waited = False, waits()
 
     def copy_up(first):
         for number in range(first, 3000, 6):
@@ -375,26 +388,16 @@ def copied_up():
         with ThreadPoolExecutor(6) as pool:
             copies = [pool.submit(copy_up, first) for first in range(6)]
             for _ in range(5):
+                # Sleep: the last recall keeps the directory without timeouts for a second.
                 time.sleep(1.3)
-                paused(lambda: (os.utime(B / "upper/inner"), time.sleep(0.4)))
+                paused(lambda: (os.utime(B / "upper/inner"), rest()))
             is_done = True
             assert not wait(copies, 30).not_done, "an open hangs"
             for copy in copies:
                 copy.result()
+        assert waits() > waited, "no open has met a shut gate"
     finally:
         subprocess.run(["umount", merged], check=True)
-
-
-def locked_by_path():
-    """This call locks a directory without passing its gate, also when it is repeated."""
-    here, there = prepare("xattr")
-    for _ in range(2):
-        assert not any((here / str(number)).exists() for number in range(5000))
-    with ThreadPoolExecutor() as pool:
-        for turn in range(3):
-            time.sleep(0.5)
-            (there / f"new{turn}").touch()
-            pool.submit(os.setxattr, here, "user.made", b"1").result(30)
 
 
 def crashed():
@@ -437,32 +440,22 @@ def crashed_with_acl():
 def without_a_path():
     here, there = prepare("o-path")
     held = os.open(here / "grown", os.O_PATH)
-    for size in range(10, 13):
-        (there / "grown").rename(there / "aside")
-        (there / "aside").rename(there / "grown")
-        time.sleep(1)
-        # These are expired first.
-        assert not any((here / str(number)).exists() for number in range(5000))
-        warm(here)
-        time.sleep(0.5)
-        (there / str(-size)).touch()
-        os.truncate(there / "grown", size)
-        assert os.fstat(held).st_size == size
+    rest()
+    with Hold(A, "gate-expiry") as expiry:
+        (there / "new").touch()
+        expiry.await_arrival()
+        os.truncate(there / "grown", 10)
+        assert os.fstat(held).st_size == 10
 
 
 def upgraded():
-    def upgrade(work):
-        subprocess.run([os.environ["CTL"], "mount", "--upgrade", A], check=True, stdout=sys.stderr)
-        work()
-
-    around("upgraded", upgrade)
+    around("upgraded", lambda work: (upgrade(), work()))
 
 
 def event():
     wanted = Path("wanted")
     wanted.touch()
-    while wanted.exists():
-        time.sleep(0.01)
+    until("the test has caused the event", lambda: not wanted.exists())
 
 
 def failed_over():
@@ -564,10 +557,10 @@ def given_away():
         (B / place).mkdir()
         (B / place).chmod(0o1777)
         kinds[kind](B / place / "object")
-    for rest in [0, 0.5]:
+    for rests in [False, True]:
         for place, _, _ in places:
             (A / place / "object").stat()
-        # A recall keeps an object without timeouts for a second.
+        # Sleep: a recall keeps an object without timeouts for a second.
         time.sleep(1.5)
         for place, kind, call in places:
             here, there = A / place / "object", B / place / "object"
@@ -577,7 +570,8 @@ def given_away():
                 with here.open("rb" if kind == "read" else "ab") as file:
                     _ = file.read() if kind == "read" else file.write(b"x")
             os.chown(there, user, user)
-            time.sleep(rest)
+            if rests:
+                rest()
             os.seteuid(user)
             try:
                 calls[call](here)

@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use ministry_tests::cluster::binaries;
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::network::Host;
 use ministry_tests::{Cluster, Plan, Program, needs, wait};
 
@@ -27,19 +28,12 @@ fn tree(cluster: &Cluster, directories: usize, files: usize) -> Vec<PathBuf> {
 /// Runs checks of `gates.py`, and one event for each of their requests.
 fn check(network: bool, checks: &[&str], events: &[fn(&mut Cluster)]) {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 1, network, ..Plan::default() });
-    let mount = Caching::add(&mut cluster, "full", 0);
-    let holder = cluster.mount_process(mount.number).process().top_id();
-    let third = cluster.add_mount();
-    let third_worker = cluster.mount_process(third).process().id();
-    let python = Program::new("python3")
-        .args(["-c", include_str!("gates.py")])
+    let mount = Caching::add(&mut cluster, &format!("full,{HOLD_POINTS}"), 0);
+    let python = Program::python("integration/kernel_cache/gates.py")
         .args([&mount.path, cluster.mount(0)])
         .args(checks)
         .dir(&cluster.scratch())
         .env("METRICS", &mount.metrics)
-        .env("HOLDER", holder.to_string())
-        .env("THIRD", cluster.mount(third))
-        .env("THIRD_WORKER", third_worker.to_string())
         .env("CTL", binaries().join("ministryctl"))
         .within(4 * MINUTE);
     let python = if network { cluster.network().on(Host::Mount(1), python) } else { python };
@@ -69,11 +63,12 @@ fn a_repeated_stat_in_a_large_tree_takes_few_requests_after_a_rest() {
         }
         mount.count(REQUESTS) - before
     };
-    pass();
-    thread::sleep(REST);
-    // The first pass has met directories before their leases.
-    pass();
-    thread::sleep(REST);
+    // The first pass meets directories before their leases.
+    for _ in 0..2 {
+        pass();
+        // Sleep: the short timeouts must run out, and nothing reports that.
+        thread::sleep(REST);
+    }
     let requests = pass();
     assert!(100 * requests <= 15 * paths.len() as u64, "{requests} for {} files", paths.len());
 }
@@ -130,7 +125,7 @@ fn a_name_that_is_replaced_during_its_rename_does_not_carry_the_old_file_along()
 #[test]
 fn a_rename_is_refused_only_once() {
     needs::root();
-    check(false, &["renamed_beside_lookups"], &[]);
+    check(false, &["looked_up_between_attempts", "renamed_beside_lookups"], &[]);
 }
 
 #[test]
