@@ -23,7 +23,7 @@ impl Government {
     }
 
     /// Fails if this cluster can have no snapshots.
-    pub fn check_snapshots(&self) -> Result<(), String> {
+    fn check_snapshots(&self) -> Result<(), String> {
         let mut ranges = self.ministries.values().flat_map(|ministry| &ministry.ranges);
         if self.level < FeatureLevel::SNAPSHOTS {
             Err("snapshots need feature level 3: see 'ministryctl upgrade status'".to_owned())

@@ -151,7 +151,6 @@ impl SnapshotManager {
             SnapshotRequest::List | SnapshotRequest::Await => None,
             SnapshotRequest::Create(volume, name) if table.find(volume, &name).is_some() => None,
             SnapshotRequest::Create(volume, name) => {
-                government.check_snapshots()?;
                 table.draft(government.volumes(), volume, &name)?;
                 // Busy nodes can count as down for a moment, so one attempt waits for them.
                 if let Err(why) = check_serving(&self.map())
@@ -174,7 +173,6 @@ impl SnapshotManager {
                 (row.is_pinned != is_pinned).then_some(SnapshotOrder::Pin(id, is_pinned))
             }
             SnapshotRequest::Schedule(volume, schedule) => {
-                schedule.map_or(Ok(()), |_| government.check_snapshots())?;
                 let present = table.schedules.get(&volume).map(|(present, _)| *present);
                 (present != schedule).then_some(SnapshotOrder::Schedule(volume, schedule))
             }

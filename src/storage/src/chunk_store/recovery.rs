@@ -132,7 +132,7 @@ pub(super) fn recover_one(
     is_new: bool,
     in_doubt: bool,
 ) -> Result<Option<RegionSet>, ChunkError> {
-    let Some(mut files) = BlockFiles::open(disk, path, false)? else {
+    let Some(mut files) = BlockFiles::open(disk, path)? else {
         return Ok(None);
     };
     if is_new && files.defect() == Some(Defect::Headerless) {

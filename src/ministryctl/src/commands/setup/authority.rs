@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 
-use ministry_admin::{Access, Failure, Kind, authority, certificates, nodes};
+use ministry_admin::{Access, Failure, Kind, authority, certificates, nodes, retention};
 use ministry_report::schema::{AuthorityOut, MachineOut};
 use ministry_report::text::time;
 use ministry_telemetry::progress::Progress;
