@@ -1,13 +1,15 @@
-//! The files of a chunk store: objects, checksums, intents, tombstones, processes, scrub state, shadows, generations.
+//! The files of a chunk store: objects, checksums, intents, tombstones, processes, scrub state, shadows, generations,
+//! prepared moves, fragments and the name of the cluster.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use ministry_storage::chunk_store::ScrubState;
-use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, RealDisk};
+use ministry_storage::{ChunkError, ChunkStore, ChunkStoreOptions, FragmentStore, RealDisk};
 use ministry_tests::{Program, sandbox};
-use ministry_types::shadows::Shadow;
-use ministry_types::{Incarnation, InodeId, ObjectId, ShardId, Timestamp, TruncateMark};
+use ministry_types::cold::SegmentId;
+use ministry_types::shadows::{NOTICE_SIZE, Shadow};
+use ministry_types::{ClusterId, Incarnation, InodeId, ObjectId, ShardId, Timestamp, TruncateMark};
 
 use crate::release::Release;
 
@@ -19,6 +21,15 @@ const MARKS: &[TruncateMark] = &[TruncateMark { sequence: 1 << 60, size: 15_000 
 const SCRUB: ScrubState =
     ScrubState { verified: Timestamp(1 << 59), running: Some((Timestamp(1 << 60), 300)) };
 const SHADOW: Shadow = Shadow { sequence: 1 << 61, slot: 700, end: 20_000 };
+/// The cut to zero that moves an object into its shadow.
+const CUT: TruncateMark = TruncateMark { sequence: SHADOW.sequence + 2, size: 0 };
+const CLUSTER: ClusterId = ClusterId(*b"sixteen bytes id");
+const FRAGMENT: (SegmentId, u32) = (SegmentId([0xab; 16]), 5);
+
+type Fill = fn(&Path);
+/// The name of each fixture, and the calls that write it.
+const STORES: [(&str, Fill); 3] =
+    [("chunk-store", fill), ("shadow-store", fill_shadows), ("moving-store", fill_moves)];
 
 fn open(folder: &Path, process: u64) -> ChunkStore {
     let options = ChunkStoreOptions::new(Incarnation(process));
@@ -54,13 +65,42 @@ fn fill_shadows(folder: &Path) {
     store.close().unwrap();
 }
 
+fn move_marks() -> [TruncateMark; 3] {
+    [SHADOW.mark(), TruncateMark { sequence: CUT.sequence - 1, size: NOTICE_SIZE }, CUT]
+}
+
+fn fragment_store(folder: &Path) -> FragmentStore {
+    FragmentStore::new(Arc::new(RealDisk::new(folder)))
+}
+
+/// Adds what is stored from feature level 4 on. The move still waits for its cut.
+fn fill_moves(folder: &Path) {
+    let store = open(folder, 31);
+    store.name_cluster(CLUSTER).unwrap();
+    store.write(KEPT, 0, &[7; 20_000], None, &[]).unwrap();
+    store.prepare_move(KEPT, &move_marks()[..2], CUT.sequence).unwrap();
+    store.close().unwrap();
+    fragment_store(folder).write(FRAGMENT, 0, b"fragment", true).unwrap();
+}
+
 #[test]
-fn shadows_and_generations_keep_their_files_and_their_meaning() {
-    let now = sandbox::folder();
-    fill_shadows(now.path());
-    for release in Release::with_snapshots() {
+fn prepared_moves_fragments_and_the_name_of_the_cluster_keep_their_meaning() {
+    for release in Release::since_level(4) {
+        let old = release.unpack("moving-store");
+        let (store, shadow) = (open(old.path(), 32), KEPT.shadow(SHADOW.slot));
+        assert_eq!(store.cluster(), Some(CLUSTER));
+        store.truncate(KEPT, &move_marks()).unwrap();
+        assert!(
+            store.read(shadow, 0, 20_000, &[SHADOW.own_mark()]).unwrap().data == [7; 20_000][..]
+        );
+        assert_eq!(fragment_store(old.path()).read(FRAGMENT, 0, 8).unwrap().unwrap(), b"fragment");
+    }
+}
+
+#[test]
+fn shadows_and_generations_keep_their_meaning() {
+    for release in Release::since_level(3) {
         let old = release.unpack("shadow-store");
-        Program::new("diff").arg("-r").args([old.path(), now.path()]).ok();
         let (store, shadow) = (open(old.path(), 22), KEPT.shadow(SHADOW.slot));
         assert_eq!(store.shadow_with(shadow, 0..1).unwrap(), None);
         assert_eq!(store.shadow_with(shadow, 1..2).unwrap(), Some(SHADOW.sequence));
@@ -73,11 +113,10 @@ fn shadows_and_generations_keep_their_files_and_their_meaning() {
 }
 
 #[test]
-fn the_same_calls_write_the_same_files() {
-    let now = sandbox::folder();
-    fill(now.path());
-    for release in Release::all() {
-        let old = release.unpack("chunk-store");
+fn the_same_calls_write_the_same_files_as_in_the_last_release() {
+    for (name, fill) in STORES {
+        let (old, now) = (Release::last().unpack(name), sandbox::folder());
+        fill(now.path());
         Program::new("diff").arg("-r").args([old.path(), now.path()]).ok();
     }
 }
@@ -105,10 +144,9 @@ fn each_record_keeps_its_meaning() {
 #[test]
 #[ignore = "for a new release"]
 fn write_fixture() {
-    let folder = sandbox::folder();
-    fill(folder.path());
-    Release::next().pack("chunk-store", folder.path(), &["."]);
-    let folder = sandbox::folder();
-    fill_shadows(folder.path());
-    Release::next().pack("shadow-store", folder.path(), &["."]);
+    for (name, fill) in STORES {
+        let folder = sandbox::folder();
+        fill(folder.path());
+        Release::next().pack(name, folder.path(), &["."]);
+    }
 }

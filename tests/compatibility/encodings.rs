@@ -63,12 +63,6 @@ macro_rules! for_each_message {
         $function::<UncertainRegions>(&$folder.join("data-regions"));
         $function::<Vec<InodeId>>(&$folder.join("data-objects"));
         $function::<Vec<(InodeId, ChangeId)>>(&$folder.join("data-changes"));
-    };
-}
-
-/// The payloads that 9cb064b has added.
-macro_rules! for_each_later_message {
-    ($function:ident, $folder:expr) => {
         $function::<Vec<Range<u64>>>(&$folder.join("data-dirty"));
     };
 }
@@ -122,13 +116,8 @@ fn stored_bytes_decode_to_their_values_and_back() {
 
 #[test]
 fn released_messages_decode_to_their_values_and_back() {
-    for release in Release::rolling() {
-        let folder = release.unpack("wire");
-        for_each_message!(check, folder.path());
-        if release.has_snapshots() {
-            for_each_later_message!(check, folder.path());
-        }
-    }
+    let folder = Release::last().unpack("wire");
+    for_each_message!(check, folder.path());
 }
 
 #[test]
@@ -139,6 +128,5 @@ fn write_fixture() {
     Release::next().pack("encodings", folder.path(), &["."]);
     let folder = sandbox::folder();
     for_each_message!(write, folder.path());
-    for_each_later_message!(write, folder.path());
     Release::next().pack("wire", folder.path(), &["."]);
 }

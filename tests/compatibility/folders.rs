@@ -10,17 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_raft::{Body, Committed, Fatal, RocksLog, StateMachine};
-use ministry_roles_node::government::GovernmentMachine;
 use ministry_roles_node::ministry::NamespaceMachine;
 use ministry_storage::RocksKv;
 use ministry_tests::process::{Process, Spawner};
-use ministry_tests::{Cluster, Plan, Program, sandbox, wait};
+use ministry_tests::{Cluster, Plan, Program, sandbox, sizes, wait};
 use ministry_types::MinistryId;
+use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::kv::KvRead;
 use ministry_types::limits::{CHUNK_BYTES, PLACEMENT_GROUPS};
 
 use crate::release::Release;
-use crate::{certificates, growth, local_files, snapshots, source, suspension, volumes};
+use crate::{
+    certificates, growth, local_files, register, retention, script, snapshots, source, suspension,
+    volumes,
+};
 
 /// Lists what `rescue` restores.
 pub const CONTENTS: &str = r"
@@ -45,6 +48,9 @@ const ONLY_IN_LOGS: [&str; 9] = [
     "Expiring",
     "Prunable",
 ];
+/// Kinds of records that the fixtures of `tiers` have.
+const ONLY_IN_TIERS: [&str; 2] = ["Segment", "Garbage"];
+const MINUTE: Duration = Duration::from_secs(60);
 
 /// Gives this thread and its children a loopback interface and a host name of their own. The
 /// folders contain fixed addresses, and RocksDB writes the host name into its tables.
@@ -54,6 +60,17 @@ pub fn isolate() {
     let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET | libc::CLONE_NEWUTS) };
     assert_eq!(unshared, 0, "new namespaces: {}", std::io::Error::last_os_error());
     Program::script("ip link set lo up; hostname fixture").ok();
+}
+
+/// Starts the first nodes of a fixture, and waits until they serve. They listen at their stored addresses, and not at the
+/// ports of the cluster.
+pub fn start_stored(cluster: &mut Cluster, nodes: usize) {
+    for node in 0..nodes {
+        // What is kept for the dead mounts of the fixture then ends soon, at any date.
+        cluster.set(node, "recovery.silent_client_grace", "5");
+        cluster.spawn_node(node);
+    }
+    cluster.wait_until_serving();
 }
 
 pub fn run(folder: &Path, script: &str) -> String {
@@ -94,23 +111,27 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     assert_rescued(&cluster, "before");
     if release.has_snapshots() {
         snapshots::check_rescue(&cluster, name);
-        suspension::prepare(&cluster);
+        suspension::assert_kept(&cluster);
     }
 
     if always_renew || !certificates::are_fresh(cluster.top()) {
         certificates::renew(cluster.top());
     }
-    (0..3).for_each(|node| cluster.start_node(node));
-    cluster.wait_until_serving();
+    start_stored(&mut cluster, 3);
     cluster.add_mount_with("noatime");
     let mount = cluster.mount(0).to_owned();
     LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
     cluster.wait_until_healthy();
 
+    // A dead mount has this lock until its session has expired.
+    run(&mount, "flock locked true");
     // The stored trees go to new ministries and back, in both pools.
     for path in ["/stopped-all", "/part/stopped-two"] {
         let inodes =
             run(&mount, &format!(r"find .{path} -printf '%i\n' | sort -u")).lines().count();
+        wait::until_true(MINUTE, "nothing stays behind for a dead mount", || {
+            cluster.json(&["ministry", "split", "--fs-path", path, "--dry-run"])["inodes"] == inodes
+        });
         assert_eq!(cluster.migrate(&["split", "--fs-path", path]), inodes as u64, "{path}");
     }
     LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
@@ -120,7 +141,7 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     assert_eq!(cluster.ministries(), [1, 2]);
     assert_listing(&cluster, &mount, LISTINGS[0]);
 
-    if release.rolls() {
+    if release.has_volumes() {
         assert_eq!(growth::groups(&cluster).len(), SPLIT_GROUPS);
         volumes::check(&mut cluster, name);
     }
@@ -129,6 +150,11 @@ fn check(release: &Release, name: &str, always_renew: bool) {
         suspension::check(&cluster);
         local_files::check(&cluster);
         run(&cluster.scratch().join("before").join(local_files::DIRECTORY), local_files::UNSENT);
+    }
+    if release.has_tiers() {
+        local_files::check_settings(&cluster);
+        retention::check(&cluster);
+        register::check(&cluster);
     }
 
     // The two ministries of the fixture have different pools. Each gets a neighbour in its pool.
@@ -140,7 +166,6 @@ fn check(release: &Release, name: &str, always_renew: bool) {
 
     // The rescued tree on the local disk shows what the changes must give.
     let changes = "
-        flock locked true
         for folder in stopped-all part/stopped-two; do (
             cd $folder
             seq 3000 | tee -a chunked tree/small-9 tree/staged >new
@@ -166,13 +191,23 @@ fn check(release: &Release, name: &str, always_renew: bool) {
 
 #[test]
 fn stopped_nodes_open_with_equal_contents() {
-    Release::all().for_each(|release| check(&release, "stopped", false));
+    check(&Release::last(), "stopped", false);
 }
 
 /// Always renews the certificates, so that this works when the other test comes to need it.
 #[test]
 fn killed_nodes_open_with_equal_contents() {
-    Release::started().for_each(|release| check(&release, "killed", true));
+    check(&Release::last(), "killed", true);
+}
+
+#[test]
+fn stopped_nodes_of_earlier_releases_open_with_equal_contents() {
+    Release::earlier().for_each(|release| check(&release, "stopped", false));
+}
+
+#[test]
+fn killed_nodes_of_earlier_releases_open_with_equal_contents() {
+    Release::earlier().for_each(|release| check(&release, "killed", true));
 }
 
 #[test]
@@ -185,17 +220,68 @@ fn killed_nodes_of_880a9c3_open_with_equal_contents() {
     check(&Release::legacy(), "killed", false);
 }
 
+/// Starts node 2, which is behind, with only one of the two nodes that have all changes.
+fn check_without(release: &Release, name: &str, absent: usize) {
+    isolate();
+    let mut cluster = Cluster::bare();
+    release.unpack_into(name, cluster.top());
+    if !certificates::are_fresh(cluster.top()) {
+        certificates::renew(cluster.top());
+    }
+    fs::remove_dir_all(cluster.data(absent)).unwrap();
+    fs::rename(cluster.data(2), cluster.data(absent)).unwrap();
+    start_stored(&mut cluster, 2);
+    cluster.add_mount_with("noatime");
+    let mount = cluster.mount(0).to_owned();
+    LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
+    if release.has_snapshots() {
+        snapshots::assert_all_kept(&cluster, name);
+    }
+
+    // Both pools and both ministries take changes.
+    let changes = r#"
+        for folder in stopped-all part/stopped-two; do
+            { cat $folder/chunked; seq 3000; } >"$EXPECTED"
+            seq 3000 >>$folder/chunked; mv $folder/chunked $folder/renamed; sync $folder/renamed $folder
+            ministryctl cat :/$folder/renamed | cmp - "$EXPECTED"
+        done"#;
+    script::on_mount(&cluster, changes).env("EXPECTED", cluster.scratch().join("expected")).ok();
+    // Only the finalization needs all nodes.
+    let upgrade = cluster.json(&["upgrade", "status"]);
+    assert_eq!(upgrade["level"], FEATURE_LEVEL - 1, "{upgrade}");
+    cluster.assert_all_run();
+}
+
+/// The clusters run at once, because each first waits 20 s for its absent node.
+#[test]
+fn two_of_three_nodes_open_with_equal_contents_if_the_third_never_returns() {
+    ministry_tests::needs::root();
+    for (name, absent) in [("stopped", 0), ("killed", 1)] {
+        std::thread::scope(|scope| {
+            for release in Release::all_and_legacy() {
+                // The client of 880a9c3 has only the address of node 0.
+                let absent = if release.has_pools() { absent } else { 1 };
+                let thread = std::thread::Builder::new().name(format!("{name} {release}"));
+                thread.spawn_scoped(scope, move || check_without(&release, name, absent)).unwrap();
+            }
+        });
+    }
+}
+
 #[test]
 fn nodes_that_were_off_for_three_years_start_and_admit_their_operator() {
     isolate();
-    for release in Release::started().chain([Release::legacy()]) {
+    let earlier = Release::earlier().take(if sizes::is_long() { usize::MAX } else { 0 });
+    for release in earlier.chain([Release::last(), Release::legacy()]) {
         let mut cluster = Cluster::bare();
         release.unpack_into("killed", cluster.top());
         cluster.set_day(1100 - certificates::age(cluster.top()));
         assert!(cluster.ctl(&["status"]).fails().err.contains("has expired"));
-        (0..3).for_each(|node| cluster.start_node(node));
-        wait::until_true(Duration::from_secs(60), "node 0 runs", || {
-            cluster.log_of(0).contains("node started")
+        (0..3).for_each(|node| cluster.spawn_node(node));
+        // The invitation needs the certificate that node 0 gives itself at its start.
+        let identity = cluster.data(0).join("identity");
+        wait::until_true(MINUTE, "node 0 has a new certificate", || {
+            certificates::is_valid_in(&identity, 1100 - certificates::age(cluster.top()))
         });
         cluster.join_again("operator", &cluster.top().join("admin")).ok();
         cluster.wait_until_serving();
@@ -210,7 +296,6 @@ struct Survey {
     unapplied_journals: usize,
     /// The kinds of records in the state, before and while the rest of the log is applied.
     tags: BTreeSet<u8>,
-    authority: String,
 }
 
 fn survey(data: &Path) -> Survey {
@@ -218,7 +303,6 @@ fn survey(data: &Path) -> Survey {
     Program::new("cp").args(["-r", "log", "state"]).arg(copy.path()).dir(data).ok();
     let log = RocksLog::open(&copy.path().join("log"), Fatal::new()).unwrap();
     let kv = Arc::new(RocksKv::open(&copy.path().join("state")).unwrap());
-    found.authority = GovernmentMachine::open(kv.clone()).unwrap().government().authority().into();
     let mut note_tags = || {
         let mut note = |key: &[u8], _: &[u8]| {
             found.tags.insert(key[8]);
@@ -317,7 +401,10 @@ async fn write_fixture() {
         snapshots::fill(&cluster, name);
         if name == "stopped" {
             local_files::fill(&cluster);
+            retention::fill(&cluster);
+            register::fill(&cluster);
         }
+        local_files::export_settings(&cluster);
         cluster.json(&["scrub", "--wait"]);
         end(&mut cluster, 2);
         fill(&mount, &format!("{name}-two"), offset + 3_000);
@@ -335,7 +422,7 @@ async fn write_fixture() {
         assert!(ahead.last_indexes.iter().zip(&behind.last_indexes).all(|(a, b)| a > b));
         assert!(name == "stopped" || ahead.unapplied_journals > 0);
         missing.retain(|(tag, _)| !ahead.tags.contains(tag));
-        fs::write(cluster.top().join(certificates::AUTHORITY), ahead.authority).unwrap();
+        certificates::save_authority(&cluster);
         let [(attributes, _), (contents, _)] = LISTINGS;
         let members = [
             "nodes",
@@ -351,6 +438,6 @@ async fn write_fixture() {
         ];
         Release::next().pack(name, cluster.top(), &members);
     }
-    missing.retain(|(_, name)| !ONLY_IN_LOGS.contains(&name.as_str()));
+    missing.retain(|(_, name)| !ONLY_IN_LOGS.iter().chain(&ONLY_IN_TIERS).any(|kind| kind == name));
     assert_eq!(missing, [], "records that no folder has");
 }

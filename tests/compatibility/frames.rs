@@ -35,9 +35,9 @@ fn line(name: impl Debug, bytes: &[u8]) -> String {
 async fn handshakes(lines: &mut BTreeSet<String>) {
     for service in Service::ALL {
         let sent = Hello {
-            host: None,
-            versions: WireVersions { min: 31, max: 300 },
-            level: FeatureLevel(2),
+            host: Some("host".into()),
+            versions: WireVersions { min: 33, max: 300 },
+            level: FeatureLevel(4),
             cluster: Some(CLUSTER),
             service,
             node: Some(NODE),
@@ -51,11 +51,11 @@ async fn handshakes(lines: &mut BTreeSet<String>) {
         lines.insert(line(("hello", service), &bytes));
     }
     let welcome = HelloReply::Welcome(Welcome {
-        wire_version: 31,
+        wire_version: 33,
         cluster: CLUSTER,
         node: NODE,
         software: "software".into(),
-        feature_level: 2,
+        feature_level: 4,
         stores: STORES,
     });
     let mut bytes = Vec::new();
@@ -64,7 +64,7 @@ async fn handshakes(lines: &mut BTreeSet<String>) {
     lines.insert(line("welcome", &bytes));
     for number in 1..=u8::MAX {
         let refusal = Refusal::new(RefusalKind::Other(number), "text");
-        let (mut bytes, sent) = (Vec::new(), HelloReply::Refused { wire_version: 31, refusal });
+        let (mut bytes, sent) = (Vec::new(), HelloReply::Refused { wire_version: 33, refusal });
         hello::write_reply(&mut bytes, &sent).await.unwrap();
         let read = hello::read_reply(&mut &bytes[..]).await.unwrap();
         let HelloReply::Refused { refusal, .. } = read else { panic!("{read:?}") };
@@ -120,7 +120,7 @@ async fn frames() -> BTreeSet<String> {
 #[tokio::test]
 async fn handshakes_envelopes_and_data_frames_keep_their_bytes() {
     let present = frames().await;
-    Release::rolling().for_each(|release| release.assert_kept(FILE, &present));
+    Release::last().assert_kept(FILE, &present);
 }
 
 #[tokio::test]

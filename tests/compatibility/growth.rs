@@ -8,7 +8,7 @@ use ministry_tests::load::{Kind, Load};
 use ministry_tests::{Cluster, sizes, wait};
 use serde_json::Value;
 
-use crate::folders::{CONTENTS, isolate, run};
+use crate::folders::{CONTENTS, isolate, run, start_stored};
 use crate::release::Release;
 use crate::{certificates, volumes};
 
@@ -28,6 +28,7 @@ pub fn grow(cluster: &mut Cluster, nodes: usize) -> Vec<Value> {
     }
     let mut before = Vec::new();
     wait::until(MOVES, "the placement groups have spread", || {
+        // Sleep: nothing announces that the president plans no further move, so the groups must stay equal for a while.
         std::thread::sleep(AT_REST);
         let now = groups(cluster);
         let in_sync = || now.iter().map(|group| group["in_sync"].as_array().unwrap());
@@ -49,12 +50,9 @@ fn check(release: &Release, nodes: usize) {
     let mut cluster = Cluster::bare();
     release.unpack_into("killed", cluster.top());
     // Joins need the authority in the cluster log, so the certificates cannot be renewed.
-    if !certificates::are_fresh(cluster.top()) {
-        cluster.set_day(1 - certificates::age(cluster.top()));
-    }
+    certificates::return_to_their_time(&mut cluster);
     let stored = fs::read_to_string(cluster.top().join("contents.txt")).unwrap();
-    (0..3).for_each(|node| cluster.start_node(node));
-    cluster.wait_until_serving();
+    start_stored(&mut cluster, 3);
     let unsplit = grow(&mut cluster, 5).len();
     // The second mount must not be the limited one.
     let _ = fs::remove_dir_all(cluster.top().join(volumes::LIMITED));
@@ -119,6 +117,6 @@ fn check(release: &Release, nodes: usize) {
 fn a_stored_cluster_grows_under_load_without_an_error_or_a_wrong_byte() {
     let nodes = sizes::size("MINISTRY_GROWTH_NODES", 10, 30) as usize;
     // Groups that have split once split again only from 17 nodes on.
-    let splitting = Release::all().filter(|release| !release.rolls() || nodes >= 17);
+    let splitting = Release::all().filter(|release| !release.has_volumes() || nodes >= 17);
     splitting.for_each(|release| check(&release, nodes));
 }

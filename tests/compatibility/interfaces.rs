@@ -11,16 +11,21 @@ use ministry_tests::{Cluster, Plan, Program};
 use serde_json::Value;
 
 use crate::release::Release;
-use crate::{snapshots, source};
+use crate::source;
 
 type Lines = BTreeSet<String>;
 
 /// Spellings and values that `--help` does not list as commands or flags.
-const SPELLINGS: [&str; 13] = [
+const SPELLINGS: [&str; 18] = [
     "ministryctl generate",
     "ministryctl who",
     "ministryctl unmount",
-    "ministryctl mount --config x --log-format json",
+    "ministryctl mount --log-format json",
+    "ministryctl ministry merge --large-directories",
+    "ministryctl ministry move --large-directories",
+    "ministryctl ministry split --large-directories",
+    "ministryctl ls -R",
+    "ministryctl get -R",
     "ministryctl top --by client",
     "ministryctl top --by user",
     "ministryctl top --by ministry",
@@ -40,8 +45,11 @@ const MOUNT_OPTIONS: &str = "ro rw allow_other noallow_other exec noexec suid no
     nolazytime nomand noiversion norelatime nostrictatime x-a X-a \
     kernel_cache=off kernel_cache=names kernel_cache=attributes kernel_cache=data io=auto io=direct \
     io=buffered allow_suid allow_dev cache_size=1G read_ahead=1M threads=2 snapshot=a \
+    hard soft kernel_cache=full \
     permissions=auto permissions=minister permissions=kernel permissions=idmap \
     remount,user_id=0,group_id=0,rootmode=40000,fd=3,max_read=1,blksize=512";
+/// The manual does not name this label, so only the exported series show that it remains.
+const HIDDEN_LABEL: &str = "door";
 
 fn help(command: &str) -> Program {
     let mut words = command.split(' ');
@@ -83,7 +91,8 @@ fn metrics() -> Lines {
     let mut lines = Lines::new();
     for names::Metric { name, kind, labels, .. } in names::ALL {
         lines.insert(format!("{name} is a {}", kind.word()));
-        lines.extend(labels.iter().map(|label| format!("{name} has the label {label}")));
+        let labels = labels.iter().filter(|label| **label != HIDDEN_LABEL);
+        lines.extend(labels.map(|label| format!("{name} has the label {label}")));
         if literals.iter().filter(|literal| *literal == name).count() > 1 {
             lines.insert(format!("{name} is recorded"));
         }
@@ -132,6 +141,7 @@ fn routes(cluster: &Cluster) -> Lines {
     let mut paths = ["/", "/graphs/0", "/metrics", "/health", "/dashboards/node/NODE"]
         .map(String::from)
         .to_vec();
+    paths.extend(["/nodes", "/volumes", "/mounts", "/history"].map(String::from));
     paths.extend(dashboards::all().iter().map(|one| format!("/dashboards/{}", one.id)));
     let mut lines = Lines::new();
     for (who, address) in
@@ -149,6 +159,11 @@ fn routes(cluster: &Cluster) -> Lines {
             &get(&address, "/health").1.parse().unwrap(),
         ));
         assert_labels_are_exported(&address);
+    }
+    let page = get(&cluster.ports().metrics(cluster.president()), "/metrics").1;
+    for series in page.lines().filter(|series| series.contains(&format!("{HIDDEN_LABEL}=\""))) {
+        let name = series.split('{').next().unwrap();
+        lines.insert(format!("{name} is exported with the label {HIDDEN_LABEL}"));
     }
     assert_labels_are_exported(&cluster.ports().metrics(cluster.president()));
     assert_labels_are_exported(&cluster.ports().metrics(cluster.minister(1)));
@@ -202,7 +217,6 @@ fn documents(cluster: &Cluster) -> Lines {
         run(command, &[]);
     }
     fs::write(cluster.mount(0).join("team/file"), "content").unwrap();
-    snapshots::create(cluster, ":/team", "one");
     for command in ["snapshot create", "snapshot pin", "snapshot unpin"] {
         run(command, &[":/team", "one"]);
     }
@@ -213,6 +227,28 @@ fn documents(cluster: &Cluster) -> Lines {
     run("snapshot clone", &[":/team", "one", ":/clone"]);
     run("snapshot schedule", &[":/team", "--every", "1d", "--keep", "1"]);
     run("snapshot delete", &[":/team", "one"]);
+    run("backup record", &[":/team"]);
+    run("backup list", &[]);
+    run("backup forget", &[":/team"]);
+    run("tier create", &["archive", "--code", "2+2"]);
+    run("tier set", &[":/team", "archive"]);
+    run("tier apply", &[":/team"]);
+    run("tier status", &[]);
+    for command in ["tier check", "tier claim", "tier prune"] {
+        run(command, &["archive"]);
+    }
+    run("tier set", &[":/team", "inherit"]);
+    run("tier remove", &["archive"]);
+    fs::write(cluster.top().join("settings.toml"), cluster.ctl(&["settings", "export"]).ok())
+        .unwrap();
+    run("settings apply", &["settings.toml"]);
+    run("ls", &[":/team/file"]);
+    run("get", &[":/team/file", "got"]);
+    run("put", &["got", ":/team/put"]);
+    run("node ok-to-stop", &[cluster.id(0)]);
+    run("client list --all", &[]);
+    run("operator list", &[]);
+    run("authority status", &[]);
     run("key create", &["key"]);
     run("audit record", &[":/team", "audit.log", "--sign", "key", "--wait", "10ms"]);
     run("audit verify", &["audit.log"]);
@@ -227,6 +263,8 @@ fn documents(cluster: &Cluster) -> Lines {
     let invited = run("invite", &["--client"]);
     let token = invited["tokens"][0]["token"].as_str().unwrap();
     let joined = run("client join", &[token, "--identity", "clients/other"]);
+    run("authority rotate", &["--yes", "--wait"]);
+    run("certificate admit", &[joined["identity"].as_str().unwrap()]);
     run("client revoke", &[joined["identity"].as_str().unwrap()]);
     run("node replace", &[cluster.id(4), "--by", cluster.id(0)]);
     run("node drain", &[cluster.id(3), "--wait"]);
@@ -256,20 +294,20 @@ fn served() -> Lines {
 #[test]
 fn commands_and_flags_remain() {
     let present = flags();
-    Release::all_and_legacy().for_each(|release| release.assert_kept("flags.txt", &present));
+    Release::last().assert_kept("flags.txt", &present);
 }
 
 #[test]
 fn metrics_and_labels_remain() {
     let present = metrics();
-    Release::all_and_legacy().for_each(|release| release.assert_kept("metrics.txt", &present));
+    Release::last().assert_kept("metrics.txt", &present);
 }
 
 #[test]
 fn mount_options_routes_and_documents_remain() {
     ministry_tests::needs::root();
     let present = served();
-    Release::all_and_legacy().for_each(|release| release.assert_kept("served.txt", &present));
+    Release::last().assert_kept("served.txt", &present);
 }
 
 #[test]

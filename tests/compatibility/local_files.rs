@@ -1,4 +1,4 @@
-//! What `ministryctl` keeps outside of the cluster: a stash, an audit log, a signed manifest and its mirror.
+//! What `ministryctl` keeps outside of the cluster: a stash, an audit log, a signed manifest and its mirror, and exported settings.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -14,6 +14,7 @@ pub const FOLDER: &str = "local";
 pub const UNSENT: &str = "rm gone; echo more >>edited; mv old-name new-name";
 /// The directory of the cluster that they are about.
 pub const DIRECTORY: &str = "shared";
+const SETTINGS: &str = "local/settings.toml";
 
 const FILL: &str = r#"
     mkdir -p shared/deep "$TOP/local"
@@ -30,8 +31,8 @@ const FILL: &str = r#"
     ministryctl manifest create :/shared -o older.jsonl --sign key
     ministryctl manifest create :/shared -o manifest.jsonl --sign key --previous older.jsonl
     ministryctl mirror :/shared copy --manifest manifest.jsonl --trust key.pub
-    ministryctl stash create :/shared stash --no-trash --exclude '*.aux'
-    touch stash/excluded.aux"#;
+    ministryctl stash create :/shared stash --no-trash --exclude '*.aux' --exclude '{one,two}.tmp'
+    touch stash/excluded.aux stash/two.tmp"#;
 
 const CHECK: &str = r#"
     shared=$PWD/shared
@@ -52,8 +53,9 @@ const CHECK: &str = r#"
 
     ministryctl stash sync stash
     test ! -e stash/gone
-    diff -r -x .ministry-stash -x excluded.aux stash "$shared"
+    diff -r -x .ministry-stash -x excluded.aux -x two.tmp stash "$shared"
     test ! -e "$shared/excluded.aux"
+    test ! -e "$shared/two.tmp"
 
     lines=$(wc -l <audit.log)
     ministryctl audit record :/shared audit.log --sign key --wait 100ms
@@ -62,6 +64,17 @@ const CHECK: &str = r#"
 
 pub fn fill(cluster: &Cluster) {
     script::on_mount(cluster, &format!("{FILL}; cd stash; {UNSENT}")).ok();
+}
+
+pub fn export_settings(cluster: &Cluster) {
+    fs::write(cluster.top().join(SETTINGS), cluster.ctl(&["settings", "export"]).ok()).unwrap();
+}
+
+/// The exported settings still mean what the cluster has.
+pub fn check_settings(cluster: &Cluster) {
+    let file = cluster.top().join(SETTINGS);
+    let applied = cluster.json(&["settings", "apply", file.to_str().unwrap(), "--dry-run"]);
+    assert_eq!(applied["changes"], json!([]));
 }
 
 /// A stash trusts its index only in the folder in which it has written it.

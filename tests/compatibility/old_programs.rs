@@ -17,9 +17,14 @@ const FOLDER: &str = r"
     find . -printf '%p %y %s %T@\n' | sort
     find . -type f -print0 | sort -z | xargs -0 cksum";
 
-fn unpack(release: &str) -> Cluster {
+/// Returns the releases whose data folders have feature level 2 or 3.
+fn waiting_releases() -> impl Iterator<Item = Release> {
+    Release::earlier().filter(Release::has_volumes)
+}
+
+fn unpack(release: &Release) -> Cluster {
     let cluster = Cluster::bare();
-    Release::named(release).unpack_into("killed", cluster.top());
+    release.unpack_into("killed", cluster.top());
     certificates::renew(cluster.top());
     cluster
 }
@@ -31,8 +36,8 @@ fn level_of_folder(cluster: &Cluster, node: usize) -> FeatureLevel {
 #[test]
 fn an_old_folder_stays_unchanged_until_a_majority_has_the_new_release() {
     isolate();
-    for release in ["bdb654a", "9cb064b"] {
-        let mut cluster = unpack(release);
+    for release in waiting_releases() {
+        let mut cluster = unpack(&release);
         let before = run(&cluster.data(0), FOLDER);
         cluster.spawn_node(0);
         wait::until_true(PATIENCE, "the operator is told what the node waits for", || {
@@ -63,7 +68,7 @@ fn an_old_folder_stays_unchanged_until_a_majority_has_the_new_release() {
 #[test]
 fn the_survivor_of_a_lost_majority_can_be_upgraded_alone() {
     isolate();
-    let mut cluster = unpack("9cb064b");
+    let mut cluster = unpack(&waiting_releases().last().unwrap());
     cluster.spawn_node_with(0, &binaries().join("ministryd"), &["--upgrade-alone"]);
     wait::until_true(PATIENCE, "the node opens its folder", || {
         level_of_folder(&cluster, 0) == FeatureLevel::SERVED_MIN

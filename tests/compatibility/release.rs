@@ -1,59 +1,56 @@
 //! The releases and their folders of fixtures.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use data_encoding::HEXLOWER;
-use ministry_tests::{Program, sandbox, sizes};
+use ministry_tests::{Program, sandbox};
+use ministry_types::format::FEATURE_LEVEL;
 use ring::digest::{SHA256, digest};
 use tempfile::TempDir;
 
-/// Each release with the SHA-256 of its file `SHA256SUMS`.
-const RELEASES: &[(&str, &str)] = &[
-    ("0ce3b96", "3158d744924bef0c50fa6e4ee86f82b4d0b46f320e10d3e2f50c744a4a74dc99"),
-    ("bdb654a", "334f2e8a47a58bf611a719161b0e1ebc7b153e977b38adf598fdf61a810f60c0"),
-    ("9cb064b", "43d4a920014f662bc20629e6e195a6aa09d59862095ab607e5a1ba90fa88dd97"),
+/// Each release with its feature level, and the SHA-256 of its file `SHA256SUMS`.
+const RELEASES: &[(&str, u32, &str)] = &[
+    ("0ce3b96", 1, "20ce0fe069be4bc44f976453ccb39b73480d8b22584380af1184cc19a7df7ad1"),
+    ("bdb654a", 2, "6d95e9a3270237ba45334bcef57d036f87e4e20947128e458c498c5dde5c3853"),
+    ("9cb064b", 3, "5721ab522aced7e223efa8e2aa569c2393378c1269f83df301c0cbd2c86caa21"),
+    ("9453446", 4, "907cc60c64b1de9aff7c8e6818619c7b1e66de2565162c6a348726d0981c8a3e"),
 ];
-/// The same for the release whose stores are converted. It has only folders, interfaces and what `legacy` needs.
-const LEGACY: (&str, &str) =
-    ("880a9c3", "0661bc249430ee1009cb62967837b0360799eaf0f2cac11f7cea540eb7698734");
+/// The release whose stores are converted. It has no feature level, and only folders, settings and what `legacy` needs.
+const LEGACY: (&str, u32, &str) =
+    ("880a9c3", 0, "ed1bcaad08fd24505070ece218c560cf1509ae29e4c577fdd89b58d4e9a73d1b");
 const BYTES_MAX: u64 = 3 << 20;
 
 /// The fixtures of one release.
 pub struct Release {
     folder: PathBuf,
+    level: u32,
 }
 
 impl Release {
-    pub fn named(name: &str) -> Release {
-        Release { folder: ministry_tests::root().join("tests/compatibility").join(name) }
+    fn of(&(name, level, _): &(&str, u32, &str)) -> Release {
+        println!("release {name}; repeat with: tests/run compatibility");
+        Release { folder: ministry_tests::root().join("tests/compatibility").join(name), level }
     }
 
     pub fn all() -> impl Iterator<Item = Release> {
-        Release::since(0)
+        RELEASES.iter().map(Release::of)
     }
 
-    fn since(first: usize) -> impl Iterator<Item = Release> {
-        RELEASES[first..].iter().map(|(name, _)| {
-            println!("release {name}; repeat with: tests/run compatibility");
-            Release::named(name)
-        })
+    /// Returns the releases that had at least this feature level.
+    pub fn since_level(level: u32) -> impl Iterator<Item = Release> {
+        RELEASES.iter().filter(move |release| release.1 >= level).map(Release::of)
     }
 
-    /// Returns the releases that a later one must talk to.
-    pub fn rolling() -> impl Iterator<Item = Release> {
-        Release::all().filter(Release::rolls)
+    /// Returns the only release whose programs work together with those of this build.
+    pub fn last() -> Release {
+        Release::of(&RELEASES[RELEASES.len() - 1])
     }
 
-    /// Returns the releases that had feature level 3.
-    pub fn with_snapshots() -> impl Iterator<Item = Release> {
-        Release::all().filter(Release::has_snapshots)
-    }
-
-    /// Returns the releases whose killed nodes are started: the last one, and in a long run all.
-    pub fn started() -> impl Iterator<Item = Release> {
-        Release::since(if sizes::is_long() { 0 } else { RELEASES.len() - 1 })
+    /// Returns all releases before the last one, apart from [`Release::legacy`].
+    pub fn earlier() -> impl Iterator<Item = Release> {
+        RELEASES[..RELEASES.len() - 1].iter().map(Release::of)
     }
 
     pub fn last_name() -> &'static str {
@@ -61,32 +58,36 @@ impl Release {
     }
 
     pub fn legacy() -> Release {
-        println!("release {}; repeat with: tests/run compatibility", LEGACY.0);
-        Release::named(LEGACY.0)
+        Release::of(&LEGACY)
     }
 
     pub fn all_and_legacy() -> impl Iterator<Item = Release> {
-        Release::all().chain(std::iter::once_with(Release::legacy))
+        RELEASES.iter().chain([&LEGACY]).map(Release::of)
     }
 
     pub fn has_pools(&self) -> bool {
-        !self.folder.ends_with(LEGACY.0)
+        self.level >= 1
     }
 
-    /// Such a release also has volumes and split placement groups in its folders.
-    pub fn rolls(&self) -> bool {
-        self.has_pools() && !self.folder.ends_with("0ce3b96")
+    /// Such a release also has split placement groups in its folders.
+    pub fn has_volumes(&self) -> bool {
+        self.level >= 2
     }
 
     /// Such a release also has a suspension and local files.
     pub fn has_snapshots(&self) -> bool {
-        self.rolls() && !self.folder.ends_with("bdb654a")
+        self.level >= 3
+    }
+
+    /// Such a release also has a bounded trash, a register of certificates and a rotated authority.
+    pub fn has_tiers(&self) -> bool {
+        self.level >= 4
     }
 
     /// Returns the release whose fixtures are being written.
     pub fn next() -> Release {
         let folder = std::env::var_os("MINISTRY_FIXTURES").expect("run tests/compatibility/write");
-        Release { folder: folder.into() }
+        Release { folder: folder.into(), level: FEATURE_LEVEL }
     }
 
     pub fn path(&self, file: &str) -> PathBuf {
@@ -111,6 +112,8 @@ impl Release {
             .args(["--sparse", "--numeric-owner", "--sort=name", "--exclude=LOG*", "-cJf"])
             .arg(self.path(&format!("{name}.tar.xz")))
             .args(members)
+            // The larger dictionary finds what the folders of the nodes have in common.
+            .env("XZ_OPT", "-9")
             .dir(folder)
             .ok();
     }
@@ -126,14 +129,20 @@ impl Release {
     }
 }
 
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.folder.file_name().unwrap().display().fmt(f)
+    }
+}
+
 pub fn sha256(bytes: &[u8]) -> String {
     HEXLOWER.encode(digest(&SHA256, bytes).as_ref())
 }
 
 #[test]
 fn fixtures_are_unchanged_and_small() {
-    for (name, checksum) in RELEASES.iter().chain([&LEGACY]) {
-        let release = Release::named(name);
+    for entry @ (name, _, checksum) in RELEASES.iter().chain([&LEGACY]) {
+        let release = Release::of(entry);
         assert_eq!(sha256(&fs::read(release.path("SHA256SUMS")).unwrap()), *checksum, "{name}");
         Program::new("sha256sum").args(["--check", "SHA256SUMS"]).dir(&release.folder).ok();
         let files = fs::read_dir(&release.folder).unwrap();

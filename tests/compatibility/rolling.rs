@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ministry_tests::cluster::binaries;
 use ministry_tests::load::{Kind, Load, Running};
+use ministry_tests::tiers::{SEGMENT, tier};
 use ministry_tests::{Cluster, Plan, Program, sizes, tree, wait};
 use ministry_types::format::FEATURE_LEVEL;
 use ministry_types::limits::CHUNK_BYTES;
@@ -15,7 +16,7 @@ use serde_json::Value;
 
 use crate::folders::assert_intact;
 use crate::release::Release;
-use crate::{snapshots, source};
+use crate::source;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// Bytes on each side of a border between chunks that are written and compared.
@@ -25,7 +26,7 @@ pub fn old_programs() -> PathBuf {
     programs_of(Release::last_name())
 }
 
-/// The same for any release.
+/// Returns the folder with the programs of a release, and builds them if it does not exist.
 pub fn programs_of(release: &str) -> PathBuf {
     let given = std::env::var_os("MINISTRY_OLD_BIN").filter(|_| release == Release::last_name());
     given.map(PathBuf::from).unwrap_or_else(|| {
@@ -78,6 +79,8 @@ struct Upgrade {
     loads: Vec<Load>,
     /// The content of each snapshot, by its name.
     snapshots: BTreeMap<String, BTreeMap<PathBuf, tree::Object>>,
+    /// The number of files in the directory `cold`.
+    cold_files: u64,
     steps: u64,
 }
 
@@ -96,6 +99,7 @@ impl Upgrade {
             load.verify(&side.reading);
         }
         self.sides.iter().for_each(|side| self.verify_wide(&side.reading));
+        self.sides.iter().for_each(|side| self.verify_cold(&side.reading));
         self.cluster.use_programs(&self.sides[self.steps as usize % 2].programs);
         self.cluster.wait_until_healthy();
         assert_intact(&mut self.cluster);
@@ -151,12 +155,34 @@ impl Upgrade {
         assert!(read(mount) == read(&self.cluster.scratch()), "the wide file differs in {mount:?}");
     }
 
+    /// Writes a file through the mount of a side, and moves it to the tier.
+    fn cool_file(&mut self, side: usize) {
+        let (folder, name) = (self.sides[side].writing.join("cold"), self.cold_files.to_string());
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join(&name), tree::bytes(self.cold_files, 2 * SEGMENT)).unwrap();
+        Program::new("sync").args([&name, "."]).dir(&folder).ok();
+        self.cluster.use_programs(&self.sides[side].programs);
+        tier(&self.cluster, "set :/cold archive --after 0s --wait").ok();
+        let place = self.cluster.json(&["where", &format!(":/cold/{name}")]);
+        assert_eq!(place["cold_bytes"]["archive"], 2 * SEGMENT, "{place}");
+        self.cold_files += 1;
+    }
+
+    fn verify_cold(&self, mount: &Path) {
+        for number in 0..self.cold_files {
+            let file = mount.join(format!("cold/{number}"));
+            assert!(
+                fs::read(&file).unwrap() == tree::bytes(number, 2 * SEGMENT),
+                "{file:?} differs"
+            );
+        }
+    }
+
     /// Takes a snapshot under both loads, with the program of a side.
     fn take_snapshot(&mut self, side: usize, name: &str) {
         self.cluster.use_programs(&self.sides[side].programs);
-        let create =
-            |this: &mut Upgrade, _: &[Running]| snapshots::create(&this.cluster, ":/", name);
-        self.step(&format!("the snapshot {name} is taken"), create);
+        let create = self.cluster.ctl(&["snapshot", "create", ":/", name]);
+        self.step(&format!("the snapshot {name} is taken"), |_, _| drop(create.ok()));
         let folder = self.sides[side].reading.join(".snapshots").join(name);
         self.verify_wide(&folder);
         self.snapshots.insert(name.to_owned(), tree::read(&folder));
@@ -192,13 +218,12 @@ impl Upgrade {
         self.verify_requests(OLD);
     }
 
-    /// The old program takes back the mount that it has started, and leaves a new one unharmed.
+    /// The old program takes back the mount that it has started, and takes over one that the new program has started.
     fn roll_mounts_back(&mut self) {
-        let refused = self.hand_over(NEW, OLD).fails();
-        assert!(refused.err.contains("mount again"), "{refused}");
-        self.verify_requests(NEW);
-        self.hand_over(OLD, OLD).ok();
-        self.verify_requests(OLD);
+        for side in [OLD, NEW] {
+            self.hand_over(side, OLD).ok();
+            self.verify_requests(side);
+        }
     }
 
     fn hand_over(&mut self, mount: usize, program: usize) -> Program {
@@ -206,7 +231,7 @@ impl Upgrade {
         self.cluster.plain_ctl().args(["mount", "--upgrade"]).arg(&self.sides[mount].writing)
     }
 
-    /// Makes the requests whose layout differs between the mounts of the two releases.
+    /// Makes requests whose layout depends on what the first process of the mount has agreed with the kernel.
     fn verify_requests(&self, side: usize) {
         let script = r#"
             seq 50000 > source; setfattr -n user.colour -v green source; setfacl -m u:7:r source
@@ -235,15 +260,21 @@ fn go_on(running: &[Running]) {
 #[test]
 fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_wrong_byte() {
     let (old, before) = (old_programs(), FEATURE_LEVEL - 1);
-    let nodes = sizes::size("MINISTRY_NODES", 3, 4) as usize;
+    // The smallest erasure code needs four nodes.
+    let nodes = sizes::size("MINISTRY_NODES", 4, 4) as usize;
     let mut cluster = Cluster::with_programs(Plan { nodes, mounts: 0, ..Plan::default() }, &old);
     let sides = [old, binaries()].map(|programs| Side::mount(&mut cluster, programs));
     fs::create_dir(sides[OLD].writing.join("part")).unwrap();
     cluster.json(&["ministry", "create", "--subtree", "/part", "--replicas", "3", "--wait"]);
     let loads = vec![sides[OLD].load(1, "old"), sides[NEW].load(2, "new")];
-    let mut upgrade = Upgrade { cluster, sides, loads, snapshots: BTreeMap::new(), steps: 0 };
+    let (snapshots, cold_files) = Default::default();
+    let mut upgrade = Upgrade { cluster, sides, loads, snapshots, cold_files, steps: 0 };
     upgrade.await_state("current", before);
     upgrade.change_wide();
+    upgrade.cluster.use_programs(&upgrade.sides[OLD].programs);
+    tier(&upgrade.cluster, &format!("create archive --code 2+2 --test-segment-bytes {SEGMENT}"))
+        .ok();
+    upgrade.cool_file(OLD);
     upgrade.take_snapshot(OLD, "old");
 
     // Each program also opens what the other has left at a kill.
@@ -252,7 +283,8 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
         upgrade.install(node, NEW, ends[node % 2]);
         upgrade.await_state(if node + 1 < nodes { "rolling" } else { "ready" }, before);
     }
-    // The old programs must understand the shadows that the new ones have saved.
+    // The old programs must understand the fragments and the shadows that the new ones have saved.
+    upgrade.cool_file(NEW);
     upgrade.take_snapshot(NEW, "unfinalized");
     for node in 0..nodes {
         upgrade.install(node, OLD, ends[node % 2]);
@@ -269,20 +301,13 @@ fn an_upgrade_from_the_last_release_rolls_forth_and_back_without_an_error_or_a_w
     upgrade.install(0, NEW, Cluster::kill_node);
 
     upgrade.cluster.use_programs(&upgrade.sides[NEW].programs);
-    let hard = upgrade.cluster.add_mount_with("hard");
-    let log = upgrade.cluster.mount_process(hard).process().log().to_owned();
-    let warning = "'hard' takes effect when the upgrade is finalized";
-    assert!(fs::read_to_string(log).unwrap().contains(warning));
-    upgrade.cluster.unmount_last();
-    let refused = upgrade.cluster.ctl(&["tier", "create", "archive", "--code", "2+2"]).fails();
-    assert!(refused.err.contains("level 4"), "{refused}");
-
     upgrade.step("the upgrade is finalized", |this, _| {
         this.cluster.json(&["upgrade", "finalize"]);
         let status = this.await_state("current", FEATURE_LEVEL);
         let mounts = status["mounts"].as_array().unwrap();
         assert!(mounts.iter().any(|mount| mount["max_level"] == before), "{status}");
     });
+    upgrade.cool_file(OLD);
     upgrade.take_snapshot(NEW, "new");
     // The stores were written at the old level, and now begin to use the new one.
     (0..nodes).for_each(|node| upgrade.install(node, NEW, ends[node % 2]));

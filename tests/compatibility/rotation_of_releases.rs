@@ -1,15 +1,15 @@
-//! The mounts and commands of a release go on while these nodes replace their authority.
+//! The mounts and commands of the last release go on while these nodes replace their authority.
 
 use std::time::Duration;
 
 use ministry_tests::cluster::binaries;
 use ministry_tests::load::{Kind, Load};
-use ministry_tests::{Cluster, Plan};
+use ministry_tests::{Cluster, Plan, wait};
 
 use crate::rolling::old_programs;
 
 #[test]
-fn the_mounts_of_a_release_see_no_error_in_two_rotations() {
+fn the_mounts_of_the_last_release_see_no_error_in_two_rotations() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
     cluster.use_programs(&old_programs());
     let mounts = [cluster.add_mount(), cluster.add_limited_mount(&["--map-uids", "0:0:65536"])];
@@ -33,8 +33,10 @@ fn the_mounts_of_a_release_see_no_error_in_two_rotations() {
     let reader = cluster.add_mount_with("cache=none");
     running.into_iter().for_each(|load| load.stop().verify(cluster.mount(reader)));
 
-    let outdated = cluster.json(&["authority", "status"])["machines"].clone();
-    assert_eq!(outdated.as_array().unwrap().len(), 2, "{outdated}");
+    // A mount asks for the authority at most once a minute.
+    wait::until_true(Duration::from_secs(240), "both mounts have followed", || {
+        cluster.json(&["authority", "status"])["machines"].as_array().unwrap().is_empty()
+    });
     cluster.use_programs(&old_programs());
     cluster
         .plain_ctl()

@@ -1,4 +1,4 @@
-//! A mount of a release falls silent. These nodes treat it as those of its own release do.
+//! A mount of the last release falls silent. These nodes treat it as those of its own release do.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -6,12 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use ministry_tests::cluster::binaries;
-use ministry_tests::{Cluster, Plan};
+use ministry_tests::{Cluster, Plan, wait};
 
 use crate::rolling::old_programs;
-
-/// Longer than a session exists without its client.
-const BEYOND_SESSION: Duration = Duration::from_secs(7);
 
 /// What programs notice after the return of the mount.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,7 +38,10 @@ fn fall_silent(nodes: &Path, mount: &Path) -> Noticed {
     wanted.lock().unwrap();
     wanted.write_all_at(b"rival", 0).unwrap();
     drop(wanted);
-    std::thread::sleep(BEYOND_SESSION);
+    wait::until_true(Duration::from_secs(60), "the session is suspended", || {
+        let metric = r#"ministry_minister_suspended_sessions{ministry="1"}"#;
+        cluster.metric(cluster.minister(1), metric) > 0.0
+    });
     cluster.mount_process(silent).process().signal(libc::SIGCONT);
     let errors = files.map(|file| {
         let written = file.write_all_at(b"later", 0).and_then(|()| file.sync_all());
@@ -55,10 +55,11 @@ fn fall_silent(nodes: &Path, mount: &Path) -> Noticed {
 }
 
 #[test]
-fn a_silent_mount_of_a_release_keeps_and_loses_what_it_did_before() {
+fn a_silent_mount_of_the_last_release_keeps_and_loses_what_it_did_before() {
     let old = old_programs();
     let (before, now) = (fall_silent(&old, &old), fall_silent(&binaries(), &old));
     println!("{now:?}");
     assert_eq!(now, before);
-    assert_eq!((now.errors[1], now.contents[1].as_str()), (Some(libc::EIO), "rival"));
+    assert_eq!(now.errors, [None, Some(libc::EIO)]);
+    assert_eq!(now.contents, ["later", "rival"]);
 }

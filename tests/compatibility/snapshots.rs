@@ -30,10 +30,11 @@ const CHANGES: &str = r#"
     truncate -s $((50000 - ROUND * 7000)) shortened
     fallocate --punch-hole --offset $((200000 + ROUND * 9000)) --length 9000 chunked
     seq $((ROUND * 3000)) >"new-$ROUND"
+    seq $((ROUND * 2000)) >rewritten
     rm -f "new-$((ROUND - 1))"
     setfattr -n user.round -v "$ROUND" chunked tree
     mv tree/deep* "tree/deep-$ROUND"
-    sync chunked punched shortened tree/small-9 "new-$ROUND" tree ."#;
+    sync chunked punched shortened rewritten tree/small-9 "new-$ROUND" tree ."#;
 
 fn volumes_of(fixture: &str) -> impl DoubleEndedIterator<Item = (&'static str, &'static str)> {
     VOLUMES.into_iter().take(1 + VOLUMES.iter().position(|(name, _)| *name == fixture).unwrap())
@@ -50,16 +51,7 @@ fn take(cluster: &Cluster, (fixture, volume): (&str, &str), name: &str) {
         let listing = run(&cluster.mount(0).join(volume), script);
         fs::write(cluster.top().join(RECORDS).join(format!("{name}.{kind}")), listing).unwrap();
     }
-    create(cluster, &format!(":/{volume}"), &name);
-}
-
-/// Takes a snapshot. The president gives that up if a busy machine is too slow for its hold on the writers.
-pub fn create(cluster: &Cluster, place: &str, name: &str) {
-    wait::until_true(Duration::from_secs(300), "a snapshot is taken", || {
-        let ended = cluster.ctl(&["snapshot", "create", place, name]).run();
-        assert!(ended.status.success() || ended.err.contains("no snapshot was taken"), "{ended}");
-        ended.status.success()
-    });
+    cluster.ctl(&["snapshot", "create", &format!(":/{volume}"), &name]).ok();
 }
 
 /// Deletes a snapshot, and waits until a shadow of it is gone.
@@ -116,28 +108,36 @@ pub fn check_rescue(cluster: &Cluster, fixture: &str) {
     }
 }
 
+fn assert_kept(cluster: &Cluster, volume: &str, name: &str) {
+    let folder = cluster.mount(0).join(volume).join(".snapshots").join(name);
+    for (kind, script) in [("attributes", ATTRIBUTES), ("contents", CONTENTS)] {
+        assert_listing(cluster, &folder, &format!("{name}.{kind}"), script);
+    }
+}
+
+/// Reads all snapshots.
+pub fn assert_all_kept(cluster: &Cluster, fixture: &str) {
+    for (fixture, volume) in volumes_of(fixture) {
+        NAMES.iter().for_each(|name| assert_kept(cluster, volume, &format!("{fixture}-{name}")));
+    }
+}
+
 /// Reads all snapshots, also after new changes and a deletion. Leaves the same contents.
 pub fn check(cluster: &Cluster, fixture: &str) {
     for (fixture, volume) in volumes_of(fixture) {
         let (top, place) = (cluster.mount(0).join(volume), format!(":/{volume}"));
         let names = NAMES.map(|name| format!("{fixture}-{name}"));
-        let assert_kept = |name: &String| {
-            for (kind, script) in [("attributes", ATTRIBUTES), ("contents", CONTENTS)] {
-                let folder = top.join(".snapshots").join(name);
-                assert_listing(cluster, &folder, &format!("{name}.{kind}"), script);
-            }
-        };
         // Into the shadow that the release has begun, before a cache has its blocks.
         let overwrite = r#"cp chunked "$TOP/was"
             for source in /dev/zero "$TOP/was"; do
                 dd if="$source" of=chunked bs=4k count=70 conv=notrunc,fsync status=none
             done"#;
         script::on_mount(cluster, overwrite).dir(&top).ok();
-        assert_kept(&names[2]);
-        assert_kept(&names[1]);
+        assert_kept(cluster, volume, &names[2]);
+        assert_kept(cluster, volume, &names[1]);
         // The oldest one then gets the blocks that it has shared with this one.
         delete(cluster, volume, &names[1]);
-        assert_kept(&names[0]);
+        assert_kept(cluster, volume, &names[0]);
         let refused = cluster.ctl(&["snapshot", "delete", &place, &names[0]]).fails();
         assert!(refused.err.contains("is pinned"), "{refused}");
         let schedules = &cluster.json(&["snapshot", "list", &place])["schedules"];

@@ -40,11 +40,10 @@ fn removed(cluster: &Cluster) -> u64 {
     fs::read_to_string(cluster.top().join(RECORD)).unwrap().parse().unwrap()
 }
 
-/// Lets the grace be over at any date. No node runs yet.
-pub fn prepare(cluster: &Cluster) {
+/// No node runs yet.
+pub fn assert_kept(cluster: &Cluster) {
     let find = format!("find chunks -name '{:016x}.*.data'", removed(cluster));
     assert_ne!(run(&cluster.data(0), &find), "", "the release has kept the file");
-    (0..3).for_each(|node| cluster.set(node, "recovery.silent_client_grace", "5"));
 }
 
 pub fn check(cluster: &Cluster) {

@@ -67,13 +67,11 @@ impl FeatureLevel {
     /// From this level on, the sessions of a ministry share one queue of orphans.
     pub const ORPHAN_QUEUE: FeatureLevel = FeatureLevel(2);
 
-
     /// From this level on, `mtime` does not follow a `ctime` that a wrong clock has put into the future.
     pub const PRESENT_MTIME: FeatureLevel = FeatureLevel(3);
 
     /// From this level on, the trash keeps each directory that leads to a name in it, and a journal has the minister's time.
     pub const TRASH_PATHS: FeatureLevel = FeatureLevel(3);
-
 
     /// From this level on, an access control list can allow a change to a caller with unknown groups.
     pub const ACL_WITHOUT_GROUPS: FeatureLevel = FeatureLevel(3);
@@ -95,7 +93,6 @@ impl FeatureLevel {
 
     /// The events of the change feed name their client and user.
     pub const AUTHORS: FeatureLevel = FeatureLevel(3);
-
 
     /// A trash can have a bound, readers hold their snapshots, and backups are recorded.
     pub const RETENTION: FeatureLevel = FeatureLevel(4);

@@ -1,23 +1,31 @@
 //! Random cluster logs, in which each kind of order succeeds.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ministry_roles_node::government::{
-    Government, GrantOrder, NewMigration, Order, OrderReply, Proposal, SnapshotOrder, VolumeOrder,
+    AuthorityOrder, Government, GrantOrder, NewMigration, Order, OrderReply, Proposal,
+    SnapshotOrder, VolumeOrder,
 };
 use ministry_types::balance::Holder;
-use ministry_types::format::FEATURE_LEVEL;
+use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
 use ministry_types::inode_set::InodeSet;
 use ministry_types::limits::PLACEMENT_GROUPS;
 use ministry_types::migration::MigrationKind;
 use ministry_types::pools::Replication;
+use ministry_types::retention::RetentionChange;
+use ministry_types::tiers::{Bucket, Code, Place, Tier, TierChange, TierId};
 use ministry_types::volumes::VolumeId;
 use ministry_types::{GroupId, Incarnation, InodeId, LogIndex, MinistryId, NodeId};
+use ministry_wire::hello::Subject;
 
 use super::Log;
 use crate::arbitrary::Arbitrary;
 
-const LOGS: u64 = 6;
+/// Beyond the lower number, logs are added only until each kind of order has succeeded.
+const LOGS: Range<u64> = 9..24;
+/// The logs that begin at the highest level, and mostly have the orders that level 4 has added.
+const OF_LEVEL_4: Range<u64> = 6..9;
 const ENTRIES: u64 = 400;
 const NODES: u8 = 8;
 
@@ -72,6 +80,10 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
             grant.ids = grant.validate().map_or_else(|_| Default::default(), |()| grant.ids);
         }
         Order::Volume(order) => adapt_to_volumes(order, state),
+        Order::SetLearners { ministry, learners } => learners.retain(|node| {
+            let members = state.ministries().get(ministry).map(|known| &known.members);
+            state.check_new_member(*node).is_ok() && members.is_none_or(|all| !all.contains(node))
+        }),
         Order::PrepareLevel { level } => level.0 += 1,
         Order::Balanced { order, .. } | Order::Relieve { order, .. } => {
             **order = source.such_that(|order| matches!(order, Order::Appoint { .. }));
@@ -91,6 +103,9 @@ fn adapt(order: &mut Order, state: &Government, source: &mut Arbitrary) {
             adapt_beginning(split, state);
         }
         Order::Snapshot(order) => adapt_to_snapshots(order, state),
+        Order::Retention(change) => adapt_to_retention(change, state),
+        Order::Authority(order) => adapt_to_rotation(order, state),
+        Order::Tier(change) => adapt_to_tiers(change),
         _ => adapt_to_migration(order, state),
     }
 }
@@ -123,6 +138,70 @@ fn adapt_to_snapshots(order: &mut SnapshotOrder, state: &Government) {
             *id = table.rows.keys().next().copied().unwrap_or_default();
         }
     }
+}
+
+fn adapt_to_retention(change: &mut RetentionChange, state: &Government) {
+    let volumes = state.volumes();
+    match change {
+        RetentionChange::BoundTrash(volume, _)
+        | RetentionChange::NoteEviction(volume, _)
+        | RetentionChange::NoteBackup(volume, _) => {
+            let with_trash = volumes.iter().map(|row| row.id).find(|id| volumes.has_own_trash(*id));
+            *volume = with_trash.unwrap_or(VolumeId::ROOT);
+        }
+        RetentionChange::Hold(id, _)
+        | RetentionChange::Release(id, _)
+        | RetentionChange::MakeTemporary(id) => {
+            *id = state.snapshots().rows.keys().last().copied().unwrap_or_default();
+        }
+        _ => {}
+    }
+}
+
+fn adapt_to_rotation(order: &mut AuthorityOrder, state: &Government) {
+    let (count, known) = (state.rotation().count, state.vouched_for());
+    match order {
+        AuthorityOrder::Close { request, caller } => {
+            (request.rotations, *caller) = (count, known.first().copied().unwrap_or(*caller));
+            if let Some(theft) = &mut request.theft {
+                theft.node = node(NODES - 1);
+                let nodes = known.iter().filter(|subject| matches!(subject, Subject::Node(_)));
+                theft.kept = nodes.chain([&*caller]).map(|subject| subject.id()).collect();
+            }
+        }
+        AuthorityOrder::Switch { rotations, .. } => *rotations = count,
+        AuthorityOrder::Complete { rotations, .. } => *rotations = count.saturating_sub(1),
+        AuthorityOrder::Admit(_) => {}
+    }
+}
+
+fn adapt_to_tiers(change: &mut TierChange) {
+    let bucket = |url| Bucket::parse(url, Some("https://s3.example.com"), None).unwrap();
+    match change {
+        TierChange::Create(tier) => {
+            let place = match tier.place {
+                Place::Bucket(_) => Place::Bucket(bucket("s3://files/first")),
+                Place::Code(_) => Place::Code(Code { data: 4, parity: 2 }),
+            };
+            *tier = Tier::new(&tier.name, place);
+        }
+        TierChange::Relocate(_, new) => *new = bucket("s3://files/second"),
+        TierChange::SetPolicy(volume, _) => *volume = VolumeId::ROOT,
+        _ => {}
+    }
+}
+
+/// Snapshots and volumes are what the orders about retention refer to.
+fn needs_level_4(order: &Order) -> bool {
+    matches!(
+        order,
+        Order::Retention(_)
+            | Order::Certificates(_)
+            | Order::Authority(_)
+            | Order::Tier(_)
+            | Order::Snapshot(_)
+            | Order::Volume(VolumeOrder::Set { .. })
+    )
 }
 
 fn adapt_to_volumes(order: &mut VolumeOrder, state: &Government) {
@@ -161,10 +240,15 @@ fn advances_migrations(order: &Order) -> bool {
     order.is_about_batch() || [&words[..], &["spread", "chore"]].concat().contains(&order.word())
 }
 
-/// Returns the name of the variant, and for snapshots that of the inner one.
+/// Returns the name of the variant, and for some that of the inner one.
 fn kind(order: &Order) -> String {
     let text = match order {
         Order::Snapshot(order) => format!("Snapshot{order:?}"),
+        Order::Retention(change) => format!("Retention{change:?}"),
+        Order::Certificates(order) => format!("Certificates{order:?}"),
+        Order::Authority(order) => format!("Authority{order:?}"),
+        Order::Tier(TierChange::Beat(_, step)) => format!("Beat{step:?}"),
+        Order::Tier(change) => format!("Tier{change:?}"),
         order => format!("{order:?}"),
     };
     text.chars().take_while(char::is_ascii_alphabetic).collect()
@@ -178,12 +262,22 @@ pub(super) fn generate() -> Vec<Log> {
     source.pool("FeatureLevel", 1..=FEATURE_LEVEL);
     source.pool("feature_level", [FEATURE_LEVEL + 1]);
     source.pool("InodeId", 2..100);
+    source.pool("BeatName", [[1; 16], [2; 16]]);
     source.pool("identity", [node(3).to_string(), "a".repeat(32), "b".repeat(32)]);
     source.pool("replication", [Replication::default(), Replication { min: 3, max: 5 }]);
     let (mut logs, mut tried, mut done) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-    for number in 0..LOGS {
+    for number in 0..LOGS.end {
+        if number >= LOGS.start && tried == done {
+            break;
+        }
         let (mut log, mut state) = (Log::new(GroupId::CLUSTER), Government::default());
-        for index in 1..=ENTRIES {
+        let (is_of_level_4, entries) = match OF_LEVEL_4.contains(&number) {
+            true => (true, 2 * ENTRIES),
+            false => (false, ENTRIES),
+        };
+        for index in 1..=entries {
+            let tiers = state.tiers().iter().map(|(id, ..)| id);
+            source.pool("TierId", tiers.chain([TierId(1)]));
             source.pool("time", [index << 30]);
             source.pool("expires", [(index + 40) << 30]);
             source.pool("MinistryId", state.ministries().keys().chain([&state.next_ministry()]));
@@ -193,6 +287,13 @@ pub(super) fn generate() -> Vec<Log> {
             } else if index - 2 < NODES.into() {
                 let node = node(index as u8 - 2);
                 proposal.order = Order::Register { node, profile: source.any() };
+            } else if is_of_level_4 && index - 2 == u64::from(NODES) {
+                proposal.order = Order::SetLevel { level: FeatureLevel::SUPPORTED };
+            } else if is_of_level_4 && !source.one_in(8) {
+                proposal.order = match source.one_in(3) {
+                    true => Order::Tier(source.any()),
+                    false => source.such_that(needs_level_4),
+                };
             } else if number % 2 == 1 && index > ENTRIES / 4 && !source.one_in(8) {
                 proposal.order = source.such_that(advances_migrations);
             } else if index > ENTRIES / 2 && source.one_in(4) {

@@ -3,21 +3,25 @@
 use std::collections::BTreeMap;
 
 use ministry_namespace::{
-    Command, CommandReply, MigrationStep, Namespace, Overlay, Pruning, RevivalStep, Revived,
-    SnapshotStep, SuspensionStep, TrashScan, VolumeStep, announcement,
+    ColdStep, Command, CommandReply, MigrationStep, Moment, Namespace, Overlay, Pruning,
+    RevivalStep, Revived, SnapshotStep, SuspensionStep, TrashScan, VolumeStep, announcement,
 };
+use ministry_types::cold::{Content, Fragment, SegmentChange, SegmentId, SegmentStep, StripeStep};
 use ministry_types::format::{FEATURE_LEVEL, FeatureLevel};
 use ministry_types::inode_set::InodeSet;
 use ministry_types::kv::MemoryKv;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::locks::LockRange;
 use ministry_types::migration::{BatchNumber, EntriesPart};
-use ministry_types::operations::{JournalStep, LockWait, Operation, Outcome};
+use ministry_types::operations::{
+    JournalStep, LockWait, Operation, Outcome, Preconditions, SetAttributes,
+};
 use ministry_types::snapshots::SnapshotId;
+use ministry_types::tiers::{SEGMENT_BYTES, TierId};
 use ministry_types::volumes::{VolumeId, Volumes};
 use ministry_types::{
-    Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MapVersion, MinistryId, SessionId,
-    Timestamp,
+    Attributes, Caller, Epoch, FileKind, GroupId, InodeId, MapVersion, MinistryId, NodeId,
+    SessionId, Timestamp,
 };
 
 use super::Log;
@@ -175,18 +179,24 @@ impl Generator {
         result.ok()
     }
 
-    /// Rehearses changes in a new directory, as a client does.
-    fn journal(&mut self, session: SessionId) -> Option<Vec<JournalStep>> {
+    /// Creates an object with a new name in the top directory.
+    fn create(&mut self, session: SessionId, kind: FileKind) -> Option<Attributes> {
         let create = Operation::Create {
             parent: InodeId::ROOT,
             name: format!("own-{}", self.log.lines.len()).into(),
-            kind: FileKind::Directory,
+            kind,
             permissions: 0o777,
             umask: 0,
             device: 0,
             target: Vec::new(),
         };
-        let Outcome::Attributes(own) = self.as_root(session, create)? else { return None };
+        let Outcome::Attributes(created) = self.as_root(session, create)? else { return None };
+        Some(created)
+    }
+
+    /// Rehearses changes in a new directory, as a client does. Returns them with their preconditions.
+    fn journal(&mut self, session: SessionId) -> Option<(Vec<JournalStep>, Vec<Preconditions>)> {
+        let own = self.create(session, FileKind::Directory)?;
         let reserve = Operation::ReserveNumbers { inode: own.inode };
         let Outcome::Numbers { first, end } = self.as_root(session, reserve)? else { return None };
         let record = self.rules.new_directory(&*self.log.kv, session, own.inode).unwrap()?;
@@ -200,9 +210,11 @@ impl Generator {
         }
         let words = [THEMES[1], THEMES[2], &["write_inline", "write_stored", "write_staged"]];
         let mut steps = vec![announcement(first, Timestamp(self.now))];
+        let mut preconditions = vec![Preconditions::new()];
         for _ in 0..40 {
             let operation = self.operation(|one| words.concat().contains(&one.word()));
             let (caller, time) = (Caller::root(), self.source.any());
+            let needed = self.rules.preconditions(&copy, &operation).unwrap();
             let rehearsed = self.rules.rehearse(&mut copy, session, &caller, time, &operation);
             let Some(step) = rehearsed.unwrap().ok().and_then(|done| done.step) else { continue };
             if let Some(inode) = step.number {
@@ -210,9 +222,10 @@ impl Generator {
                 self.inodes.push(inode);
             }
             steps.push(step);
+            preconditions.push(needed);
         }
         steps.last_mut()?.digest += u64::from(self.source.one_in(8));
-        Some(steps)
+        Some((steps, preconditions))
     }
 
     /// Returns any command, in a form that a minister could log.
@@ -257,9 +270,12 @@ impl Generator {
             Command::Journal { steps, .. }
             | Command::JournalAt { steps, .. }
             | Command::JournalReceived { steps, .. }
-            | Command::Suspension { step: SuspensionStep::Journal { steps, .. }, .. } => {
-                steps.clear()
-            }
+            | Command::Suspension {
+                step:
+                    SuspensionStep::Journal { steps, .. }
+                    | SuspensionStep::ConditionalJournal { steps, .. },
+                ..
+            } => steps.clear(),
             // Tables must follow each other, see `snapshot`.
             Command::Snapshot { step: step @ SnapshotStep::Table { .. }, .. } => {
                 *step = SnapshotStep::BeginShadows(self.inodes.clone())
@@ -277,6 +293,7 @@ impl Generator {
                 *keys = due.into_iter().map(|record| record.key).collect();
             }
             // The other steps are valid only before a reign serves.
+            Command::Revival { step: RevivalStep::FenceMarked(..), .. } => {}
             Command::Revival { step, .. } => {
                 *step = RevivalStep::Fence(self.source.any(), self.source.any())
             }
@@ -347,8 +364,7 @@ impl Generator {
         self.snapshot_table(None);
         self.snapshot_step(SnapshotStep::Expire(gone.unwrap().0));
         for inode in self.rules.prunable(&*self.log.kv, InodeId(0), 4).unwrap() {
-            let mark = self.attributes(inode).map_or(0, |of| of.layout.truncate_sequence());
-            self.apply(&Command::TruncatesDone { epoch: self.epoch, done: vec![(inode, mark)] });
+            self.confirm_marks(inode);
             match self.rules.pruning(&*self.log.kv, inode).unwrap() {
                 Some(Pruning::End) => self.snapshot_step(SnapshotStep::EndShadows(inode)),
                 Some(Pruning::Prune { shadow, .. }) => {
@@ -367,6 +383,81 @@ impl Generator {
         self.apply(&Command::Suspension { epoch: self.epoch, session, step });
     }
 
+    fn open_session(&mut self) -> SessionId {
+        let (session, client) = (self.source.any(), self.source.any());
+        self.apply(&Command::OpenSession { epoch: self.epoch, session, client });
+        session
+    }
+
+    /// Suspends a session that has unsent changes, and lets its client send them. Returns how many steps apply.
+    fn return_with_changes(&mut self, session: SessionId) -> Option<u32> {
+        let (steps, preconditions) = self.journal(session)?;
+        let (epoch, time, level) = (self.epoch, Timestamp(self.now), FeatureLevel::SUPPORTED);
+        let (slot, open) = ((1, self.log.lines.len() as u64), Vec::new());
+        let [.., reply, _] = [
+            SuspensionStep::Begin { time, open: Vec::new(), heir: None },
+            SuspensionStep::Release { locks: self.source.one_in(2) },
+            SuspensionStep::ConditionalJournal { level, slot, steps, preconditions, open, time },
+            SuspensionStep::End,
+        ]
+        .map(|step| self.apply(&Command::Suspension { epoch, session, step }));
+        let CommandReply::Change(Ok(Outcome::Journaled { done, .. })) = reply else { return None };
+        Some(done)
+    }
+
+    /// Has storage confirm the marks of a file, and returns the newest.
+    fn confirm_marks(&mut self, inode: InodeId) -> u64 {
+        let mark = self.attributes(inode).map_or(0, |of| of.layout.truncate_sequence());
+        self.apply(&Command::TruncatesDone { epoch: self.epoch, done: vec![(inode, mark)] });
+        mark
+    }
+
+    fn cold_step(&mut self, inode: InodeId, step: ColdStep) -> bool {
+        self.apply(&Command::Cold { epoch: self.epoch, inode, step }) == CommandReply::Done
+    }
+
+    /// Takes the segments of a new file to each stage. Random commands then cut and remove it. Returns whether all steps are made.
+    fn cool(&mut self, session: SessionId) -> bool {
+        use SegmentStep::{Abandon, Begin, Commit, Drop, Released, Repair, Thaw, Thawed};
+        let Some(Attributes { inode, .. }) = self.create(session, FileKind::Regular) else {
+            return false;
+        };
+        let set = SetAttributes { size: Some(6 * SEGMENT_BYTES), ..Default::default() };
+        self.as_root(session, Operation::SetAttributes { inode, set });
+        let mut are_made = self.cold_step(inode, ColdStep::Mark);
+        let sequence = self.confirm_marks(inode);
+        let holders = Vec::from_iter((0..4).map(|number| NodeId([number; 32])));
+        let [old, new] = [0, 4].map(|at| Fragment { holder: NodeId([at; 32]), serial: at.into() });
+        let commit = || Commit(Content { bytes: 9000, blocks: vec![0b101], ..Content::default() });
+        let [plan, moved, given_up, deleted] = [
+            StripeStep::Plan(0, new),
+            StripeStep::Moved(new),
+            StripeStep::Abandon(new),
+            StripeStep::Deleted(old),
+        ]
+        .map(Repair);
+        let thawed = Thawed { round: 1, is_held: self.source.one_in(2) };
+        let stories = [
+            vec![commit(), Released, plan.clone(), moved, deleted],
+            vec![commit(), plan, given_up],
+            vec![commit(), Released, Thaw { round: 1 }],
+            vec![commit(), Released, Thaw { round: 1 }, thawed, Drop],
+            vec![Abandon],
+            vec![],
+        ];
+        for (number, story) in (0..).zip(stories) {
+            let (start, id) = (u64::from(number) * SEGMENT_BYTES, SegmentId([number; 16]));
+            let (end, holders) = (start + SEGMENT_BYTES, holders.clone());
+            for step in [Begin { end, tier: TierId(1), sequence, holders }].into_iter().chain(story)
+            {
+                let now = Moment { version: MapVersion(7), time: Timestamp(self.now) };
+                let step = ColdStep::Segment(SegmentChange { start, id, step }, now);
+                are_made &= self.cold_step(inode, step);
+            }
+        }
+        self.cold_step(inode, ColdStep::Deleted(SegmentId([4; 16]))) && are_made
+    }
+
     fn round(&mut self) {
         let (epoch, session, client) = (self.epoch, self.source.any(), self.source.any());
         for session in SESSIONS {
@@ -375,7 +466,7 @@ impl Generator {
         if !self.source.one_in(4) {
             self.apply(&Command::CatchUp { epoch, session });
         }
-        if let Some(steps) = self.journal(session) {
+        if let Some((steps, _)) = self.journal(session) {
             let sequence = self.log.lines.len() as u64;
             self.apply(&Command::Journal { epoch, session, slot: 1, sequence, steps });
         }
@@ -418,8 +509,23 @@ pub(super) fn generate(seed: u64) -> [Log; 2] {
     generator.apply(&Command::Reign { epoch, node, time });
     generator.apply(&Command::Found { epoch, time });
     generator.apply(&Command::AddRanges { epoch, ranges: vec![(InodeId(1), InodeId(1 << 40))] });
+    // The other logs pass the lower levels at random.
+    let is_of_level_4 = seed % 2 == 1;
+    if is_of_level_4 {
+        generator.apply(&Command::SetLevel { epoch, level: FeatureLevel::SUPPORTED });
+        let session = generator.open_session();
+        assert!(generator.cool(session), "seed {seed}: a step for cold data is refused");
+        let done = generator.return_with_changes(session);
+        assert!(done > Some(1), "seed {seed}: {done:?} unsent changes apply");
+    }
     while generator.log.lines.len() < ENTRIES {
         generator.round();
+        if is_of_level_4 {
+            let session = generator.open_session();
+            generator.return_with_changes(session);
+            let session = generator.open_session();
+            generator.cool(session);
+        }
         generator.migrate();
         generator.snapshot();
         generator.suspend();

@@ -124,7 +124,7 @@ impl Tree for Locator {
             probes.filter_map(|(seed, root)| namespace.any_file(state, *root, seed).ok()?);
         // A small file beside large directories is found again and again.
         let files: BTreeSet<InodeId> = files.collect();
-        let neighbours = files.iter().filter_map(|file| self.directories_of(InodeId(file.0 + 1)));
-        neighbours.filter(|(path, _)| !candidate.moves(path)).count() as u64 > PROBES / 8
+        let neighbours = files.iter().filter_map(|file| self.path(InodeId(file.0 + 1)));
+        neighbours.filter(|path| !candidate.moves(path)).count() as u64 > PROBES / 8
     }
 }
