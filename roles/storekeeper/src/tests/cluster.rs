@@ -14,7 +14,6 @@ use ministry_roles_government::{Government, Order, OrderReply, Proposal};
 use ministry_roles_node::president::{
     LastCheckup, LastReport, LastReports, View, ended_processes, group_members, replicas,
 };
-use ministry_roles_node::president::{LastReport, LastReports, View, group_members, replicas};
 use ministry_storage::{ChunkStore, ChunkStoreOptions, HOLE_DIGEST, MemoryDisk};
 use ministry_transport::BoxedStream;
 use ministry_transport::data_stream::router::DataRouter;
