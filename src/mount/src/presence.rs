@@ -44,6 +44,12 @@ pub fn path_of(device: &str) -> Option<PathBuf> {
     folder().map(|folder| lock_in(&folder, device))
 }
 
+/// Creates the folder of a lock file or a socket. The first mount after a boot finds none.
+pub fn make_folder_of(path: &Path) -> std::io::Result<()> {
+    let make = |folder| std::fs::DirBuilder::new().recursive(true).mode(0o755).create(folder);
+    path.parent().map_or(Ok(()), make)
+}
+
 fn lock_in(folder: &Path, device: &str) -> PathBuf {
     folder.join(format!("mount-{device}"))
 }
@@ -70,11 +76,7 @@ impl Presence {
     fn at(path: PathBuf) -> Option<Presence> {
         // The previous mount with this number may hold its lock until its sessions are closed.
         let _ = std::fs::remove_file(&path);
-        let taken = path
-            .parent()
-            .map_or(Ok(()), |folder| {
-                std::fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)
-            })
+        let taken = make_folder_of(&path)
             .and_then(|()| OpenOptions::new().create(true).truncate(false).write(true).open(&path))
             .and_then(|file| {
                 flock(&file, FlockOperation::NonBlockingLockExclusive)?;

@@ -49,7 +49,8 @@ impl ProfileSocket {
         let path = path_of(device)?;
         // A mount that was killed has left its socket.
         let _ = std::fs::remove_file(&path);
-        let listener = UnixListener::bind(&path).inspect_err(|error| {
+        let bound = presence::make_folder_of(&path).and_then(|()| UnixListener::bind(&path));
+        let listener = bound.inspect_err(|error| {
             tracing::warn!(%error, path = %path.text(), "this mount cannot be profiled");
         });
         let (listener, inode) = (listener.ok()?, path.metadata().ok()?.ino());
