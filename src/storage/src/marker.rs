@@ -479,6 +479,7 @@ mod tests {
                 Err(
                     FolderError::Corrupt { .. }
                     | FolderError::NewerFormat { .. }
+                    | FolderError::NewerLevel { .. }
                     | FolderError::OlderFormat { .. },
                 ) => {}
                 Err(other) => panic!("byte {at}: {other}"),
