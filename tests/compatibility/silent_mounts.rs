@@ -33,6 +33,8 @@ fn fall_silent(nodes: &Path, mount: &Path) -> Noticed {
         file.write_all_at(b"early", 0).and_then(|()| file.sync_all()).unwrap();
         file
     });
+    // No program can start while the mount is stopped, because it would wait in closing its copies of these files.
+    let minister = cluster.minister(1);
     cluster.mount_process(silent).process().signal(libc::SIGSTOP);
     let wanted = File::options().write(true).open(there.join("wanted")).unwrap();
     wanted.lock().unwrap();
@@ -40,7 +42,7 @@ fn fall_silent(nodes: &Path, mount: &Path) -> Noticed {
     drop(wanted);
     wait::until_true(Duration::from_secs(60), "the session is suspended", || {
         let metric = r#"ministry_minister_suspended_sessions{ministry="1"}"#;
-        cluster.metric(cluster.minister(1), metric) > 0.0
+        cluster.metric(minister, metric) > 0.0
     });
     cluster.mount_process(silent).process().signal(libc::SIGCONT);
     let errors = files.map(|file| {
