@@ -104,6 +104,29 @@ pub fn assert_intact(cluster: &mut Cluster) {
     cluster.assert_all_run();
 }
 
+/// Gives exactly the inodes of a stored tree to a new ministry.
+///
+/// Until the grace of the fixture's dead mount is over, a split leaves what that mount may have changed, and takes along the
+/// removed files that it may have open. Only a split shows whether that time is over, so an early one is merged again.
+fn split_whole(cluster: &Cluster, path: &str) {
+    let list = format!(r"find .{path} -printf '%i\n' | sort -u");
+    let inodes = run(cluster.mount(0), &list).lines().count() as u64;
+    wait::until_true(MINUTE, "nothing is kept for the dead mount", || {
+        let end = cluster.json(&["ministry", "split", "--fs-path", path, "--wait"]);
+        println!("{end}");
+        if end["state"] == "done" && end["moved_inodes"] == inodes {
+            return true;
+        }
+        let in_use = end["stayed"]["in_use"].as_u64().unwrap_or(0);
+        assert!(end["moved_inodes"].as_u64().unwrap() + in_use >= inodes, "{end}");
+        let target = end["target"].as_u64().unwrap();
+        if cluster.ministries().contains(&target) {
+            cluster.migrate(&["merge", &target.to_string()]);
+        }
+        false
+    });
+}
+
 fn check(release: &Release, name: &str, always_renew: bool) {
     isolate();
     let mut cluster = Cluster::bare();
@@ -123,16 +146,9 @@ fn check(release: &Release, name: &str, always_renew: bool) {
     LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
     cluster.wait_until_healthy();
 
-    // A dead mount has this lock until its session has expired.
-    run(&mount, "flock locked true");
     // The stored trees go to new ministries and back, in both pools.
     for path in ["/stopped-all", "/part/stopped-two"] {
-        let inodes =
-            run(&mount, &format!(r"find .{path} -printf '%i\n' | sort -u")).lines().count();
-        wait::until_true(MINUTE, "nothing stays behind for a dead mount", || {
-            cluster.json(&["ministry", "split", "--fs-path", path, "--dry-run"])["inodes"] == inodes
-        });
-        assert_eq!(cluster.migrate(&["split", "--fs-path", path]), inodes as u64, "{path}");
+        split_whole(&cluster, path);
     }
     LISTINGS.into_iter().for_each(|listing| assert_listing(&cluster, &mount, listing));
     for path in ["/stopped-all", "/part/stopped-two"] {
@@ -166,6 +182,7 @@ fn check(release: &Release, name: &str, always_renew: bool) {
 
     // The rescued tree on the local disk shows what the changes must give.
     let changes = "
+        flock locked true
         for folder in stopped-all part/stopped-two; do (
             cd $folder
             seq 3000 | tee -a chunked tree/small-9 tree/staged >new
