@@ -10,6 +10,7 @@ mod replicas;
 mod slow_disk;
 mod space;
 mod splits;
+#[expect(dead_code, reason = "the suites use more of it")]
 #[path = "../../../tests/support/stalls.rs"]
 mod stalls;
 mod takeover;
