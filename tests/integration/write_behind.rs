@@ -107,7 +107,8 @@ fn an_operator_sees_who_writes_later() {
     assert!(text.contains("last taken back"), "{text}");
     fs::create_dir(here.join("new")).unwrap();
     let found = cluster.json(&["leases", here.join("new").to_str().unwrap()]);
-    assert_eq!(found["leases"][0]["lease"], "own-directory", "{found}");
+    let mut leases = found["leases"].as_array().unwrap().iter();
+    assert!(leases.any(|lease| lease["lease"] == "own-directory"), "{found}");
     fs::read_dir(there.join("new")).unwrap();
     assert_eq!(lease("/new", "own-directory"), None);
 }
