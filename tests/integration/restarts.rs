@@ -54,6 +54,16 @@ fn a_mount_tells_its_worker_also_while_that_is_stopped_and_after_it_was_replaced
 }
 
 #[test]
+fn the_first_mount_after_a_boot_tells_its_worker() {
+    sandbox::cover_system_folders();
+    let mut cluster = Cluster::light(1);
+    let told = cluster.plain_ctl().args(["mount", "--worker"]).arg(cluster.mount(0)).ok();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", told.trim())).unwrap();
+    let holder = cluster.mount_process(0).process().top_id();
+    assert!(status.contains(&format!("\nPPid:\t{holder}\n")), "{status}");
+}
+
+#[test]
 fn a_pause_causes_no_error() {
     under_load("", "pause", size("MINISTRY_PAUSE_SECONDS", 7, 70));
 }
