@@ -28,8 +28,9 @@ pub mod restored_volumes;
 /// The names of the snapshots that restores take begin with this.
 pub const UNDO_PREFIX: &str = "before-restore-";
 
-/// Attempts to take one snapshot. The fifth has the longest hold on the writers, and a failover costs one or two.
-const ATTEMPTS: u32 = 10;
+/// Attempts to take one snapshot. The fifth has the longest hold on the writers. A failover costs one or two,
+/// and on a busy machine, one failover follows another.
+const ATTEMPTS: u32 = 20;
 
 /// Pause before the next attempt, for each that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);

@@ -14,7 +14,7 @@ use crate::trace;
 use crate::world::node_count;
 
 /// The attempts that `ministryctl snapshot create` makes.
-const ATTEMPTS: u32 = 10;
+const ATTEMPTS: u32 = 20;
 /// Timeout of a snapshot, in milliseconds.
 const TAKEN: u64 = 180_000;
 /// Duration of a stall of two nodes, in milliseconds.
