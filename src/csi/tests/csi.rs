@@ -398,9 +398,9 @@ impl Machine {
 
     /// Runs a script with the processes `$mounter` and `$holder`. `worker` prints the holder's.
     fn shell(&self, script: &str) {
-        let mounter = self.mounter.top_id();
+        let (mounter, ctl) = (self.mounter.top_id(), cluster::binaries().join("ministryctl"));
         self.driver.shell(&format!(
-            "mounter={mounter}; holder=$(pgrep -P {mounter}); worker() {{ pgrep -oP $holder; }}; {script}"
+            "mounter={mounter}; holder=$(pgrep -P {mounter}); worker() {{ {ctl:?} mount --worker staged; }}; {script}"
         ));
     }
 }
