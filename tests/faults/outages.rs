@@ -603,10 +603,10 @@ fn keep_in_a_cut(cluster: &Cluster, file: &Path) -> Vec<u8> {
     const WRITER: &str = "
 import os, signal, sys
 file, signs = os.open(sys.argv[1], os.O_RDWR), sys.argv[2]
-# Only frequent writes are kept.
-while not os.path.exists(signs + '/held'):
-    os.pwrite(file, b'.', 0)
 data = open(signs + '/data', 'rb').read()
+# Only frequent writes are kept. The first of them gets a flush of its own, and is too large for a small quota too.
+while not os.path.exists(signs + '/held'):
+    os.pwrite(file, data[:65536], 0)
 assert os.pwrite(file, data, 0) == len(data)
 os.mkdir(signs + '/kept')
 signal.pause()
