@@ -303,7 +303,11 @@ fn no_renewal_second_join_or_lagging_node_gives_a_limited_client_all_rights() {
     wait::until(WITHIN, "the node has caught up", || new.reaches(&cluster, lagging).ok());
 
     let list = || cluster.json(&["client", "list"])["clients"].as_array().unwrap().clone();
-    let [only] = &list()[..] else { panic!("{:?}", list()) };
+    // Only a minister knows the path, and the president can still replace it after the start.
+    let clients = wait::until(WITHIN, "a minister names the path", || {
+        Some(list()).filter(|all| all.iter().all(|one| one["path"] != "/ (not found)"))
+    });
+    let [only] = &clients[..] else { panic!("{clients:?}") };
     assert!(only["client"] == id_of(&limited) && only["path"] == "/", "{only}");
     assert!(only["read_only"] == true && only["map_uids"] == "0:1000:10", "{only}");
     cluster.ctl(&["client", "revoke", &id_of(&limited)]).ok();

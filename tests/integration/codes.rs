@@ -171,13 +171,13 @@ fn a_fragment_that_cannot_move_still_counts_in_its_domain() {
     assert_eq!([1, 2, 3].map(|node| held_by(&cluster, node).len()), [24; 3]);
 }
 
-/// Damages the stores of a node, and waits until it has a new identity.
+/// Damages the stores of a node, and waits until it serves with a new identity.
 fn rejoin(cluster: &mut Cluster, node: usize) {
     let data = cluster.data(node);
     cluster.stop_node(node);
     Program::script("for file in state/MANIFEST-*; do echo damage 1<>$file; done").dir(&data).ok();
-    cluster.spawn_node(node);
-    wait::until_true(PATIENCE, "it has joined again", || data.join("damaged/state").exists());
+    cluster.start_node(node);
+    assert!(data.join("damaged/state").exists(), "it has joined again");
 }
 
 #[test]
