@@ -210,7 +210,7 @@ impl Program {
     /// Returns the command line.
     pub fn line(&self) -> String {
         let words: Vec<_> = self.words.iter().map(|word| word.to_string_lossy()).collect();
-        words.join(" ").replace(ASSERTIONS, "")
+        words.join(" ").replace(ASSERTIONS, "").replace(MOUNT_PROCESSES, "")
     }
 }
 
