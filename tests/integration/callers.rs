@@ -1,5 +1,6 @@
 //! What the mount learns from the kernel about a call: capabilities, signals, kinds of locks, and its lookups.
 
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::{Cluster, Plan, Program, cluster};
 
 /// `$a` and `$b` are two mounts. The script begins in the first.
@@ -63,16 +64,13 @@ member perl -e 'stat "program" and open F, "program" or die for 1..50'
 [ $(($(bytes_read) - before)) -lt 50000 ]
 "#;
 
-/// The second mount delays its replies, so the first one renames between its two lookups. From the second round on, its
-/// kernel has an old entry for the target.
+/// The first mount renames between the lookups of the second one. From the second round on, the kernel of that has an old
+/// entry for the target, and looks it up twice.
 const RENAMES: &str = r#"
 mkdir new cur; touch new/file new/linked; ln new/linked link; mkdir new/directory
-strace -fqq -o /dev/null -p "$server" -P /dev/fuse --trace=writev --inject=writev:delay_enter=100ms &
-trap "kill $!; wait" EXIT
-while grep -q 'TracerPid:.0' /proc/"$server"/task/*/status; do sleep 0.05; done
 python3 - <<'END'
-import os, time
-from concurrent.futures import ThreadPoolExecutor
+import os
+from holds import Call, Hold
 a, b = ([os.open(f"{os.environ[m]}/{d}", os.O_PATH) for d in ("new", "cur")] for m in "ab")
 def claim(mount, name):
     try:
@@ -80,12 +78,15 @@ def claim(mount, name):
         return 1
     except FileNotFoundError:
         return 0
-for name in ["file", "file", "linked", "directory"]:
+for name, lookups_before in ("file", 1), ("file", 1), ("linked", 1), ("directory", 1):
     os.stat(name, dir_fd=b[0])
-    slow = ThreadPoolExecutor().submit(claim, b, name)
-    # Sleep: this aims between the delayed lookups. Each order must have one winner.
-    time.sleep(0.03)
-    assert claim(a, name) + slow.result() == 1, name
+    with Hold(os.environ["b"], f"lookup-{name}") as lookup:
+        slow = Call(claim, b, name)
+        lookup.await_arrival()
+        for _ in range(lookups_before):
+            lookup.await_next()
+        assert claim(a, name)
+    assert not slow.result(), f"both have renamed {name} after {lookups_before} lookups"
     os.stat(name, dir_fd=b[1])
     assert claim(a[::-1], name)
 os.rename("new/linked", "link")
@@ -254,7 +255,7 @@ fn a_refused_lookup_leaves_what_is_mounted_below() {
 fn calls_behave_as_on_a_local_disk() {
     ministry_tests::needs::root();
     let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
-    let second = cluster.add_mount_with("cache=none");
+    let second = cluster.add_mount_with(&format!("cache=none,{HOLD_POINTS}"));
     let squashed = cluster.add_limited_mount(&["--all-squash", "2000:2000"]);
     cluster.add_ministries(&["second"]);
     let server = cluster.mount_process(second).process().id().to_string();
@@ -274,6 +275,7 @@ fn calls_behave_as_on_a_local_disk() {
         ("outage", OUTAGE),
     ] {
         let ended = Program::script(&format!("{PRELUDE}{script}"))
+            .with_holds()
             .env("a", cluster.mount(0))
             .env("b", cluster.mount(second))
             .env("squashed", cluster.mount(squashed))

@@ -40,6 +40,11 @@ class Hold:
     def await_arrival(self):
         self.first, _ = self.listener.accept()
 
+    def await_next(self):
+        """Lets the work go on that has arrived, and holds the next one instead."""
+        self.first.close()
+        self.await_arrival()
+
     def let_others_pass(self):
         """Holds only the work that has arrived first."""
         self.path.unlink(missing_ok=True)
