@@ -78,7 +78,7 @@ def claim(mount, name):
         return 1
     except FileNotFoundError:
         return 0
-for name, lookups_before in ("file", 1), ("file", 1), ("linked", 1), ("directory", 1):
+for name, lookups_before in ("file", 1), ("file", 1), ("file", 2), ("linked", 1), ("directory", 1):
     os.stat(name, dir_fd=b[0])
     with Hold(os.environ["b"], f"lookup-{name}") as lookup:
         slow = Call(claim, b, name)

@@ -46,6 +46,8 @@ pub(crate) struct Walk {
     earlier: Option<InodeId>,
     /// The name of `found`, unless a later lookup has failed.
     name: Option<Name>,
+    /// That name, and the one whose lookup has failed next. If that was a revalidation, the kernel looks it up again.
+    before_failure: Option<(Name, Name)>,
     /// The old name in the last race.
     race: Option<(Name, Race)>,
     /// Whether it follows an `ESTALE`. The kernel retries only once.
@@ -81,12 +83,19 @@ impl PathWalks {
                 *race = Race::Retried;
             }
             let earlier = walk.objects().find(|inode| *inode != attributes.inode);
-            (walk.earlier, walk.missed_in) = (earlier, None);
+            (walk.earlier, walk.missed_in, walk.before_failure) = (earlier, None, None);
             (walk.found, walk.name) = (Some(attributes.clone()), Some(name));
         });
     }
 
-    /// Records a lookup that has found nothing, or a name that the kernel caches.
+    /// Records a lookup that has found nothing.
+    pub(crate) fn failed(&self, thread: u32, name: Name) {
+        if let Some(walk) = self.threads.lock().get_mut(&thread) {
+            walk.before_failure = walk.name.take().map(|found| (found, name));
+        }
+    }
+
+    /// Records a name that the kernel caches.
     pub(crate) fn missed(&self, thread: u32) {
         self.threads.lock().entry(thread).and_modify(|walk| walk.name = None);
     }
@@ -105,9 +114,11 @@ impl PathWalks {
     ) -> Option<(Name, Race)> {
         let threads = self.threads.lock();
         let walk = threads.get(&thread).filter(|walk| walk.found(inode).is_some())?;
+        let repeated = walk.before_failure.as_ref().filter(|(_, failed)| failed == name);
         let other = walk
             .name
             .as_ref()
+            .or(repeated.map(|(found, _)| found))
             .filter(|other| *other != name && other.1 != b".." && name.1 != b"..")?;
         let race = walk.race.as_ref().filter(|(source, _)| source == other);
         Some((other.clone(), race.map_or(Race::None, |(_, race)| *race)))
@@ -115,7 +126,7 @@ impl PathWalks {
 
     /// Records that a lookup is refused, because its object has just had the name `source`.
     pub(crate) fn refused(&self, thread: u32, source: Name, race: Race) {
-        self.update(thread, |walk| walk.race = Some((source, race)));
+        self.update(thread, |walk| (walk.race, walk.before_failure) = (Some((source, race)), None));
     }
 
     /// Records that the thread gets `ESTALE`, and will walk its path again.

@@ -219,7 +219,7 @@ impl Adapter {
                 self.path_walks.found(who.thread(), place, of);
             }
             Err(_) => {
-                self.path_walks.missed(who.thread());
+                self.path_walks.failed(who.thread(), place);
                 if self.timeouts.has_gates() {
                     self.path_walks.missed_in(who.thread(), parent);
                 }
