@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_storage::Marker;
-use ministry_tests::Cluster;
 use ministry_tests::cluster::Plan;
+use ministry_tests::{Cluster, wait};
 use ministry_transport::{Dialer, Identity, Revocations, Role, Security, Service, TcpConnector};
 use ministry_types::format::{FEATURE_LEVEL, FeatureLevel, WIRE_VERSION_MIN};
 use serde_json::Value;
@@ -44,23 +44,31 @@ fn levels_are_shown_and_a_finalized_folder_refuses_an_older_program() {
 #[tokio::test]
 async fn a_program_before_the_last_release_is_refused_and_named_until_it_is_upgraded() {
     let cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
-    let identity = Identity::load(&cluster.top().join("admin"), Role::Operator).unwrap();
-    let named = format!("{} at 127.0.0.1", identity.peer().subject);
-    let connect = async |wire_version| {
+    let client = Identity::load(&cluster.new_client("old"), Role::Client).unwrap();
+    let operator = Identity::load(&cluster.top().join("admin"), Role::Operator).unwrap();
+    let name = |identity: &Identity| format!("{} at 127.0.0.1", identity.peer().subject);
+    let connect = async |identity: &Identity, wire_version| {
         let security = Security::tls(identity.clone()).unwrap().with_wire_version_max(wire_version);
         let dialer =
             Dialer::new(Arc::new(TcpConnector), Arc::new(security), Revocations::default());
-        dialer
-            .connect(cluster.ports().node(1).parse().unwrap(), None, Service::Client)
-            .await
-            .map(drop)
+        let address = cluster.ports().node(1).parse().unwrap();
+        dialer.connect(address, None, Service::Client).await.map(drop)
     };
-    let refused = connect(WIRE_VERSION_MIN - 1).await.unwrap_err();
-    assert!(!refused.may_pass() && refused.to_string().contains("upgrade"), "{refused}");
-    let found = cluster.ctl(&["doctor"]).ok();
-    assert!(found.contains(&named) && found.contains("Install the release"), "{found}");
-    assert!(cluster.log_of(1).contains(&format!("upgrade {named}")));
+    for identity in [&client, &operator] {
+        let refused = connect(identity, WIRE_VERSION_MIN - 1).await.unwrap_err();
+        assert!(!refused.may_pass() && refused.to_string().contains("upgrade"), "{refused}");
+        let found = cluster.ctl(&["doctor"]).ok();
+        assert!(
+            found.contains(&name(identity)) && found.contains("Install the release"),
+            "{found}"
+        );
+    }
+    wait::until_true(Duration::from_secs(60), "the log names the client", || {
+        cluster.log_of(1).contains(&format!("upgrade {}", name(&client)))
+    });
 
-    connect(WIRE_VERSION_MIN).await.unwrap();
-    assert!(!cluster.ctl(&["doctor"]).ok().contains(&named));
+    connect(&client, WIRE_VERSION_MIN).await.unwrap();
+    wait::until_true(Duration::from_secs(60), "doctor drops the upgraded client", || {
+        !cluster.ctl(&["doctor"]).ok().contains(&name(&client))
+    });
 }

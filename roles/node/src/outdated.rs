@@ -30,8 +30,12 @@ impl OutdatedCallers {
         }
     }
 
-    /// Forgets a caller that has connected with a newer program.
+    /// Forgets a caller that has connected with a newer program. An operator stays, because `doctor`
+    /// itself connects with that certificate.
     pub fn forget(&self, subject: Subject, address: SocketAddr) {
+        if matches!(subject, Subject::Operator(_)) {
+            return;
+        }
         let caller = (subject, address.ip().to_canonical());
         self.0.lock().retain(|(known, _)| *known != caller);
     }
