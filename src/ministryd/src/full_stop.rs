@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::failure::Failure;
-use crate::folder;
+use crate::{folder, port};
 
 /// Pause between two rounds of calls.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
@@ -77,7 +77,7 @@ impl Wait {
     pub async fn run(self, settings: &NodeSettings) -> Result<(), Failure> {
         let security = Arc::new(Security::tls(self.identity.clone()).map_err(Failure::folder)?);
         let met = Arc::new(MetNodes(Mutex::new(BTreeSet::from([self.node]))));
-        let listener = crate::run::listen(settings).await?;
+        let listener = port::listen(settings).await?;
         let server =
             Server::new(listener, Arc::clone(&security), Revocations::default(), met.clone());
         let dialer = Dialer::new(Arc::new(TcpConnector), security, Revocations::default());

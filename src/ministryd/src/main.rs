@@ -22,6 +22,7 @@ mod health;
 mod join;
 mod pages;
 mod panics;
+mod port;
 mod rejoin;
 mod rescue;
 mod run;

@@ -24,7 +24,7 @@ use ministry_storage::{ChunkStore, ChunkStoreOptions, Disk, Marker, RealDisk, Ro
 use ministry_telemetry::http::{Health, HealthSource, PageServer};
 use ministry_telemetry::logging::{self, LogTarget};
 use ministry_telemetry::{process, recorder};
-use ministry_transport::{Renewal, Security, TcpAccept, TcpConnector, resolve};
+use ministry_transport::{Renewal, Security, TcpConnector, resolve};
 use ministry_types::format::FeatureLevel;
 use ministry_types::settings::Sizing;
 use ministry_types::settings::{LogFormat, NodeSettings};
@@ -43,7 +43,7 @@ use crate::full_stop::Wait;
 use crate::pages::Pages;
 use crate::service_manager::ServiceManager;
 use crate::spare::Spare;
-use crate::{certificate, file_tree, health, join, rejoin, settings};
+use crate::{certificate, file_tree, health, join, port, rejoin, settings};
 
 /// Interval between updates of the health page.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -208,25 +208,6 @@ async fn start_or_rejoin(
     Ok((folder, node))
 }
 
-/// Binds the port of the node.
-pub async fn listen(settings: &NodeSettings) -> Result<TcpAccept, Failure> {
-    let listen = resolve::local(&TcpConnector, &settings.listen).await?;
-    if listen.ip().is_loopback()
-        && settings.listen.host_name().is_some_and(|name| name != "localhost")
-    {
-        tracing::warn!(name = %settings.listen, address = %listen,
-            "other machines cannot reach this address: listen on 0.0.0.0, and advertise the name");
-    }
-    let listener = TcpAccept::bind(listen).await.map_err(|error| {
-        anyhow!(
-            "cannot listen on {}: {error}; stop the program that uses this address, or choose \
-             another with --listen",
-            settings.listen
-        )
-    })?;
-    Ok(listener)
-}
-
 /// Opens the stores and starts the node.
 async fn start(
     folder: &Arc<DataFolder>,
@@ -234,7 +215,7 @@ async fn start(
 ) -> Result<(Node, Renewal), Failure> {
     let fatal = Fatal::new();
     let address = settings.address().map_err(Failure::usage)?;
-    let listener = listen(settings).await?;
+    let listener = port::listen(settings).await?;
     let sizing = sizing(settings, &folder.path);
     let stores = {
         let (folder, fatal) = (Arc::clone(folder), fatal.clone());
