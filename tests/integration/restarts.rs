@@ -177,7 +177,7 @@ fn a_lost_lock_stops_all_descriptors_that_write_its_file_and_no_idle_directory()
             exec 3>>"$A/file" 4>>"$A/file"; flock 3; "$CTL" sync "$A" || "$CTL" sync "$A"; old=$(worker)
             # Each program that inherits these descriptors would wait for the stopped mount.
             with_unsent $signal "$old" "os.mkdir('$A/$signal/busy/last')" \
-                "flock $B/file true && { test $signal = KILL || kill -CONT $old; }" 3>&- 4>&-
+                "set -e; flock $B/file true; test $signal = KILL || kill -CONT $old" 3>&- 4>&-
             until ls "$A"; do sleep 0.1; done
             fails_with Input/output sh -c '/bin/echo late >&4'
             echo anew >> "$A/file"; touch "$A/$signal/idle/next"; exec 3>&- 4>&-
