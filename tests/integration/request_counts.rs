@@ -106,6 +106,8 @@ const COLD_TREE: &str = r#"
             os.makedirs(folder, exist_ok=True)
             open("%s/f%03d" % (folder, file), "wb").write(os.urandom(1 + file * 7919 % 30000))'
     let_write_rights_end
+    # Sleep: the minister fetches the directories of another mount ahead only if they are unchanged for a second.
+    sleep 1
     misses() { count 'client_(data_)?cache_total.*miss'; }
     before=$(misses)
 "#;
