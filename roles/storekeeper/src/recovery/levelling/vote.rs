@@ -88,8 +88,8 @@ struct Poll<'a> {
     voters: Voters,
     /// The master's is the first.
     ballots: Vec<Ballot>,
-    /// The copy of each ballot.
-    replicas: Vec<Replica>,
+    /// For each ballot. `None`: the node has left the group since it gave its ballot.
+    replicas: Vec<Option<Replica>>,
     first_block: u64,
 }
 
@@ -141,11 +141,11 @@ impl Poll<'_> {
     }
 
     fn sequence(&self, at: usize) -> Option<u64> {
-        self.replicas[at].sequence()
+        self.replicas[at]?.sequence()
     }
 
     fn length(&self, at: usize) -> Option<u64> {
-        match self.replicas[at] {
+        match self.replicas[at]? {
             Replica::Usable { length, .. } => Some(length),
             _ => None,
         }
@@ -167,7 +167,7 @@ impl Poll<'_> {
         open
     }
 
-    /// Asks for the truncations. A copy that is absent has no vote: its holes say nothing. Neither has a member that has left meanwhile.
+    /// Asks for the truncations. A copy that is absent has no vote: its holes say nothing.
     async fn examine(&mut self) -> Result<(), Failure> {
         let others: Vec<NodeId> = self.ballots[1..].iter().map(|ballot| ballot.node).collect();
         let found = self.copies.survey(&others).await?;
@@ -177,8 +177,8 @@ impl Poll<'_> {
         if let Some(node) = self.ballots.iter().map(|ballot| ballot.node).find(is_refilled) {
             return Err(Failure::Unusable(node, DataError::Damaged { block: self.first_block }));
         }
-        self.ballots.retain(|ballot| of(ballot.node).is_some() && !is_unusable(ballot.node));
-        self.replicas = self.ballots.iter().filter_map(|ballot| of(ballot.node)).collect();
+        self.ballots.retain(|ballot| !is_unusable(ballot.node));
+        self.replicas = self.ballots.iter().map(|ballot| of(ballot.node)).collect();
         Ok(())
     }
 
@@ -239,6 +239,14 @@ impl Poll<'_> {
     fn decide(&self, block: u64, voted: &mut Voted) -> Result<Vec<Replacement>, Failure> {
         let digests = self.digests(block);
         let intact = || (0..digests.len()).filter(|at| digests[*at] != DAMAGED_DIGEST);
+        let is_contested =
+            intact().any(|at| intact().any(|other| !reads_same(digests[at], digests[other])));
+        // The copy of a member that has left may be the right one, so the others must not decide alone.
+        if is_contested && self.replicas.contains(&None) {
+            let text = format!("block {block} differs, and a member has left during the vote");
+            voted.findings.trouble.get_or_insert(text);
+            return Ok(Vec::new());
+        }
         let preferred = self.preferred(block, &digests);
         let is_tied =
             self.ballots.iter().any(|of| of.tied.contains(&((block - self.first_block) as usize)));
