@@ -117,29 +117,28 @@ END
 
 /// As [`RENAMES`] on a mount that sees no caller, with a request of another thread between the two lookups.
 const UNSEEN_RENAMES: &str = r#"
-mkdir -p "$blind" queue; touch queue/{1,2,3}
-unshare --pid --fork --kill-child --mount-proc "$ctl" mount "$blind" -o cache=none --foreground --identity "$identity" &
+mkdir -p "$blind" "$blind.holds" queue; touch queue/{1,2,3}
+MINISTRY_TEST_HOLD_POINTS="$blind.holds" unshare --pid --fork --kill-child --mount-proc \
+    "$ctl" mount "$blind" -o cache=none --foreground --identity "$identity" &
 outer=$!; trap 'cd /; kill -KILL $outer; wait' EXIT
 until cd "/proc/$outer/root/$blind/queue" 2>/dev/null; do sleep 0.05; done
-worker=$(pgrep -oP "$(pgrep -P $outer)")
-strace -fqq -o /dev/null -p "$worker" -P /dev/fuse --trace=writev --inject=writev:delay_enter=200ms &
-while grep -q 'TracerPid:.0' /proc/"$worker"/task/*/status; do sleep 0.05; done
-python3 -I - <<'END'
-import os, time
-from concurrent.futures import ThreadPoolExecutor
+python3 -P - <<'END'
+import os
+from holds import Call, Hold
 def claim(path):
     try:
         os.rename(path, path + ".taken")
         return 1
     except FileNotFoundError:
         return 0
-# The kernel's checks come before the lookups.
-for name, requests_before in ("1", 2), ("2", 3), ("3", 4):
-    slow = ThreadPoolExecutor().submit(claim, name)
-    # Sleep: this aims between the delayed lookups. Each order must have one winner.
-    time.sleep(0.2 * requests_before + 0.08)
-    ThreadPoolExecutor().submit(os.statvfs, ".")
-    assert claim(f"{os.environ['a']}/queue/{name}") + slow.result() == 1, name
+# The other mount renames before the lookup of the source, between the two lookups, and after both.
+for name, point in ("1", "lookup-1"), ("2", "lookup-2.taken"), ("3", "rename"):
+    with Hold(os.environ["blind"], point) as hold:
+        slow = Call(claim, name)
+        hold.await_arrival()
+        os.statvfs(".")
+        assert claim(f"{os.environ['a']}/queue/{name}")
+    assert not slow.result(), f"both have renamed at {point}"
 END
 "#;
 

@@ -6,35 +6,43 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ministry_tests::hold::keep_writes;
+use ministry_tests::hold::{Hold, keep_writes};
 use ministry_tests::{Cluster, Plan, wait};
 
 use crate::own_directories::cluster_with_hold_points;
 
 /// The minister dies with an unlogged write. The second mount stands still until the first one has changed the file.
+/// The cluster needs [`Plan::hold_points`].
 pub fn lose_one(cluster: &mut Cluster) {
-    let has_lost = (0..5).any(|round| {
-        cluster.wait_until_healthy();
-        let minister = cluster.minister(1);
-        let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join(format!("lost-{round}")));
-        let mut file = File::create(here).unwrap();
-        file.write_all(b"unlogged").unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGSTOP);
-        cluster.kill_node(minister);
-        let mut other = File::options().append(true).open(&there).unwrap();
-        other.write_all(b"newer").and_then(|()| other.sync_all()).unwrap();
-        cluster.mount_process(1).process().signal(libc::SIGCONT);
-        let (synced, is_lost) = (file.sync_all(), fs::read(there).unwrap() == b"newer");
-        assert!(!is_lost || synced.is_err(), "fsync has confirmed a lost write");
-        cluster.start_all();
-        is_lost
-    });
-    assert!(has_lost, "the write was always logged in time");
+    // The second mount does not own a directory that the first one has made, so its write goes to the minister.
+    fs::create_dir(cluster.mount(0).join("lost")).unwrap();
+    cluster.wait_until_healthy();
+    let minister = cluster.minister(1);
+    let [there, here] = [0, 1].map(|mount| cluster.mount(mount).join("lost/file"));
+    let mut settling = Hold::at_nodes(cluster.top(), "settling-1");
+    settling.await_arrival();
+    let mut file = File::create(here).unwrap();
+    file.write_all(b"unlogged").unwrap();
+    cluster.mount_process(1).process().signal(libc::SIGSTOP);
+    cluster.kill_node(minister);
+    drop(settling);
+    let mut other = File::options().append(true).open(&there).unwrap();
+    other.write_all(b"newer").and_then(|()| other.sync_all()).unwrap();
+    cluster.mount_process(1).process().signal(libc::SIGCONT);
+    let synced = file.sync_all();
+    assert_eq!(fs::read(there).unwrap(), b"newer", "the write is lost");
+    assert!(synced.is_err(), "fsync has confirmed a lost write");
+    cluster.start_all();
 }
 
 #[test]
 fn fsync_reports_a_lost_write_to_a_mount_that_returns_just_after_its_expiry() {
-    lose_one(&mut Cluster::with(Plan { nodes: 3, mounts: 2, ..Plan::default() }));
+    lose_one(&mut Cluster::with(Plan {
+        nodes: 3,
+        mounts: 2,
+        hold_points: true,
+        ..Plan::default()
+    }));
 }
 
 /// Makes mount 1 lose data that it has kept. Returns the path there, a writer and a reader, which have not been told.

@@ -168,7 +168,8 @@ fn work(cluster: &Cluster) {
 #[test]
 fn panels_have_data_and_alerts_come_and_go_with_their_faults() {
     let (bucket, plan) = (Bucket::start(), Plan { nodes: 3, ..Plan::default() });
-    let mut cluster = bucket.cluster(Plan { disk_bytes: Some(DISK_BYTES), ..plan });
+    let mut cluster =
+        bucket.cluster(Plan { disk_bytes: Some(DISK_BYTES), hold_points: true, ..plan });
     let address = cluster.ports().spare(1);
     cluster.add_mount_with(&format!("metrics={address},cache=full,{HOLD_POINTS}"));
     let mut prometheus = Prometheus::start(&cluster, &address);

@@ -188,8 +188,8 @@ fn umount_fails_if_the_cluster_stays_away_and_the_changes_arrive_after_its_retur
         fails_with 'does not answer' ctl umount "$mount" --timeout 150s
         grep 'not all changes have reached' "$state/log/mount.log"
         up
-        for look in $(seq 600); do [ ! -e "$mount/$round/unsent" ] || break; sleep 0.1; done
-        ls -d "$mount/$round/unsent""#;
+        for look in $(seq 600); do [ ! -e "$mount/own/unsent" ] || break; sleep 0.1; done
+        ls -d "$mount/own/unsent""#;
     with_unsent_changes(story);
 }
 
@@ -209,19 +209,19 @@ fn umount_fails_if_the_process_dies_with_unsent_changes() {
 fn with_unsent_changes(story: &str) {
     sandbox::cover_system_folders();
     let before = r#"
-        up --nodes 3 --port $port
+        mkdir "$mount.holds"; MINISTRY_TEST_HOLD_POINTS="$mount.holds" up --nodes 3 --port $port
         servers=$(mount_processes)
         mkdir "$state/idle"; ctl mount "$state/idle" --identity "$state/client"
-        nodes=$(cat "$state"/run/node-*.pid)
-        # The change needs no minister if the mount owns the directory at that moment.
-        for round in $(seq 20); do
-            mkdir "$mount/$round" "$mount/$round/first"
-            kill -STOP $nodes
-            { mkdir "$mount/$round/unsent"; touch "$state/$round"; } &
-            sleep 0.5
-            [ ! -e "$state/$round" ] || break
-            kill -CONT $nodes; wait
-        done
-        kill -9 $nodes"#;
-    Place::new().story(&format!("{before}{story}")).ok();
+        python3 - "$mount" $(cat "$state"/run/node-*.pid) <<'END'
+import holds, os, signal, sys
+mount, *nodes = sys.argv[1:]
+# A change in a directory that the mount owns goes into its journal.
+os.makedirs(f"{mount}/own/first")
+with holds.Hold(mount, "journal") as journal:
+    os.mkdir(f"{mount}/own/unsent")
+    journal.await_arrival()
+    for node in nodes:
+        holds.halt(int(node), signal.SIGKILL)
+END"#;
+    Place::new().story(&format!("{before}{story}")).with_holds().ok();
 }

@@ -20,7 +20,7 @@ use crate::mount::Mount;
 use crate::network::{Host, METRICS_PORT, NODE_PORT, Network};
 use crate::ports::Ports;
 use crate::process::{Process, Spawner};
-use crate::{Ended, Program, fake_clock, needs, sandbox, sizes, threads, wait};
+use crate::{Ended, Program, fake_clock, hold, needs, sandbox, sizes, threads, wait};
 
 /// Timeout until the cluster serves. It takes less than a second on an idle machine.
 const SERVING: Duration = Duration::from_secs(60);
@@ -52,6 +52,8 @@ pub struct Plan {
     pub file_system: FileSystem,
     /// Threads of each node and mount. By default, half of the tests get [`threads::MANY`].
     pub threads: Option<usize>,
+    /// Whether a test can [hold](crate::hold) the work of the nodes.
+    pub hold_points: bool,
     /// Names and values for the settings file of each node.
     pub settings: &'static [(&'static str, &'static str)],
     /// A further flag with which each of the first nodes is created. An empty one is left out.
@@ -77,6 +79,7 @@ impl Default for Plan {
             loop_disks: false,
             file_system: FileSystem::Ext4,
             threads: threads::of_this_test(),
+            hold_points: false,
             settings: &[],
             flags: &[],
         }
@@ -104,6 +107,7 @@ pub struct Cluster {
     top: PathBuf,
     binaries: PathBuf,
     threads: Option<usize>,
+    hold_points: bool,
     settings: &'static [(&'static str, &'static str)],
     flags: &'static [&'static str],
 }
@@ -187,6 +191,7 @@ impl Cluster {
         cluster.host_names = plan.host_names;
         cluster.binaries = programs.to_owned();
         cluster.threads = plan.threads;
+        cluster.hold_points = plan.hold_points;
         (cluster.settings, cluster.flags) = (plan.settings, plan.flags);
         if let Some(bytes) = plan.disk_bytes.filter(|_| !plan.loop_disks) {
             (0..plan.nodes).for_each(|node| sandbox::small_disk(&cluster.data(node), bytes));
@@ -246,6 +251,7 @@ impl Cluster {
             top,
             binaries: binaries(),
             threads: threads::of_this_test(),
+            hold_points: false,
             settings: &[],
             flags: &[],
         }
@@ -630,6 +636,9 @@ impl Cluster {
         self.settings.iter().for_each(|(name, value)| self.set(node, name, value));
         let mut command = Command::new(program);
         command.arg("run").arg("--data").arg(self.data(node)).args(flags);
+        if self.hold_points {
+            hold::enable(&mut command, &self.top.join("nodes"));
+        }
         if let Some(count) = self.threads {
             threads::set_workers(&mut command, count);
         }

@@ -1,6 +1,5 @@
 //! A mount of a cluster: a child process `ministryctl mount --foreground`.
 
-use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -87,10 +86,7 @@ impl Mount {
             }
         }
         if options.contains(HOLD_POINTS) {
-            let folder = hold::folder_of(path);
-            let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-            made.expect("the folder of the hold points can be made");
-            command.env("MINISTRY_TEST_HOLD_POINTS", folder);
+            hold::enable(&mut command, path);
         }
         if let Some(group) = options.split(',').find_map(|one| one.strip_prefix(GROUP)) {
             command.gid(group.parse().expect("the number of a group"));

@@ -78,9 +78,9 @@ pub use api::succession::{CarriedFile, Lineage};
 pub use api::{client, names, open, read, regions, space, whole_file, write};
 pub use cluster::{progress, session_lease};
 pub use files::open_files;
-pub use ministry_types::inode_flags::InodeFlags;
 #[doc(hidden)]
-pub use pending::hold_points;
+pub use ministry_transport::hold_points;
+pub use ministry_types::inode_flags::InodeFlags;
 pub use pending::journal;
 pub use storage::{data_path, file_data};
 

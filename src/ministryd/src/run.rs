@@ -24,7 +24,7 @@ use ministry_storage::{ChunkStore, ChunkStoreOptions, Disk, Marker, RealDisk, Ro
 use ministry_telemetry::http::{Health, HealthSource, PageServer};
 use ministry_telemetry::logging::{self, LogTarget};
 use ministry_telemetry::{process, recorder};
-use ministry_transport::{Renewal, Security, TcpConnector, resolve};
+use ministry_transport::{Renewal, Security, TcpConnector, hold_points, resolve};
 use ministry_types::format::FeatureLevel;
 use ministry_types::settings::Sizing;
 use ministry_types::settings::{LogFormat, NodeSettings};
@@ -75,6 +75,7 @@ pub async fn run(args: &RunArgs) -> Result<(), Failure> {
     let target = settings.log_file.clone().map_or(LogTarget::Stderr, LogTarget::File);
     logging::init(&target, &settings.log, settings.log_format == LogFormat::Json)
         .map_err(Failure::usage)?;
+    hold_points::enable_if_asked();
     let opening = match Wait::of(data, &settings)?.filter(|_| !args.upgrade_alone) {
         Some(wait) => Opening::Waits(wait),
         None => Opening::Done(DataFolder::open(data)?),

@@ -38,15 +38,11 @@ const LINGER: Duration = Duration::from_secs(10);
 const UNSAVED_PAUSE: Duration = Duration::from_secs(1);
 /// Timeout for closing the sessions; the servers expire them otherwise.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Names the folder in which a test arms its hold points.
-const HOLD_POINTS_VARIABLE: &str = "MINISTRY_TEST_HOLD_POINTS";
 
 /// Serves the mount until it ends. `folder` has the credentials. `reporting`: it runs in the background.
 pub fn run(plan: &Plan, folder: &Path, reporting: bool) -> Result<(), Failure> {
     ministry_telemetry::allocator::limit_unused_memory()?;
-    if let Some(points) = std::env::var_os(HOLD_POINTS_VARIABLE) {
-        hold_points::enable(points.into());
-    }
+    hold_points::enable_if_asked();
     let runtime = process::runtime().thread_name("requests").build()?;
     let result = runtime.block_on(async {
         let holder = worker::attach().await?;

@@ -17,6 +17,7 @@
 //! | [`join`] | exchanges a join token for an identity |
 //! | [`renewal`] | replaces the certificate of this process before it expires |
 //! | [`revocations`] | closes the connections of revoked peers |
+//! | [`hold_points`] | lets a test stop the work of this process at a named point |
 //!
 //! # Invariants
 //!
@@ -29,6 +30,7 @@ mod connection_limits;
 pub mod data_stream;
 pub mod dial;
 pub mod flow;
+pub mod hold_points;
 pub mod identity;
 pub mod join;
 pub mod name;

@@ -6,7 +6,6 @@
 pub(crate) mod accesses;
 pub(crate) mod allowances;
 mod change_times;
-pub mod hold_points;
 pub mod journal;
 pub(crate) mod losses;
 pub(crate) mod tenures;
@@ -17,6 +16,10 @@ pub(crate) mod write_rights;
 pub(crate) mod young_files;
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use ministry_transport::hold_points;
+use ministry_types::limits::BACKLOG_AGE_MAX;
 
 use self::change_times::ChangeTimes;
 use self::losses::JournalLosses;
@@ -55,4 +58,9 @@ impl Pending {
             allowances: Default::default(),
         }
     }
+}
+
+/// Returns the age of unsent changes at which further ones wait. A test that holds some must be able to add others.
+fn backlog_age_max() -> Duration {
+    if hold_points::are_enabled() { Duration::from_hours(1) } else { BACKLOG_AGE_MAX }
 }

@@ -47,7 +47,7 @@ use self::syncing::SyncState;
 use crate::cluster::pauses::{in_operation_time, with_patience};
 use crate::files::open_files::FileHandle;
 use crate::files::term::{AloneSince, Term};
-use crate::pending::hold_points::backlog_age_max;
+use crate::pending::backlog_age_max;
 
 pub(crate) use self::reading::Overlay;
 pub(crate) use self::syncing::Unsynced;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use ministry_transport::hold_points;
 use ministry_transport::trace;
 use ministry_types::limits::CHUNK_BYTES;
 use ministry_types::{FsError, InodeId};
@@ -17,7 +18,6 @@ use super::Sessions;
 use super::session::Session;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
-use crate::pending::hold_points;
 use crate::pending::journal::{Batch, Journal, Upload};
 use crate::sessions::slots::TakenSlot;
 use crate::storage::file_data::{FileData, Place};

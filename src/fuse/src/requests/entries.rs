@@ -210,7 +210,7 @@ impl Adapter {
             return Err(FsError::TimedOut);
         }
         let _reading = self.timeouts.reading(parent);
-        hold_points::pass_for("lookup-", bytes).await;
+        hold_points::pass_for("lookup-", bytes.escape_ascii()).await;
         let found = self.calls_of(who).lookup(parent, bytes).await;
         let place = (parent, bytes.to_vec());
         match &found {

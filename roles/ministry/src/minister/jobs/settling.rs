@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ministry_namespace::Command;
+use ministry_transport::hold_points;
 use ministry_types::InodeId;
 use ministry_types::limits::{ACCESS_SETTLE_INTERVAL, SETTLE_INTERVAL};
 use ministry_wire::minister::Refusal;
@@ -58,6 +59,7 @@ impl Job for Settler<'_> {
     const RESTS_FIRST: bool = true;
 
     async fn step(&mut self) -> Result<Step, Failure> {
+        hold_points::pass_for("settling-", self.minister.member.ministry).await;
         let accesses = Instant::now() >= self.accesses_due;
         if accesses {
             self.accesses_due = Instant::now() + ACCESS_SETTLE_INTERVAL;

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ministry_transport::hold_points;
 use ministry_transport::trace;
 use ministry_types::FsError;
 use ministry_types::limits::OPERATION_TIMEOUT;
@@ -23,7 +24,6 @@ use crate::files::lock_book::LockScope;
 use crate::files::open_files::FileHandle;
 use crate::files::term::Term;
 use crate::metadata::Metadata;
-use crate::pending::hold_points;
 use crate::pending::unsent::Unsent;
 use crate::pending::write_behind::{Sending, Sent, WriteBehind};
 use crate::sessions::Sessions;

@@ -8,7 +8,7 @@ use ministry_types::InodeId;
 use ministry_types::operations::{JournalStep, Preconditions};
 use tokio::time::Instant;
 
-use crate::pending::hold_points::backlog_age_max;
+use crate::pending::backlog_age_max;
 
 /// Maximum number of changes in one request.
 pub(super) const STEPS_AT_ONCE: usize = 256;
