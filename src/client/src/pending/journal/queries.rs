@@ -15,10 +15,14 @@ impl Journal {
         let look = |inner: &Inner| {
             let here = self.answer(inner, caller, query);
             let read = match &here {
-                Here::Done(Ok(answer)) if inner.closing == 0 => self.accessed(inner, query, answer),
+                Here::Done(Ok(answer)) => self.accessed(inner, query, answer),
                 _ => None,
             };
-            (here, read)
+            match read {
+                // Setting the access time is a change, and no change is made while directories are given back.
+                Some(_) if inner.closing > 0 => (Here::Wait, None),
+                _ => (here, read),
+            }
         };
         // Most queries change no access time, so the threads of a mount can share the lock.
         if let (here, None) = look(&self.inner.read()) {

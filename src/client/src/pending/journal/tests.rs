@@ -198,6 +198,21 @@ async fn after_a_doubt_nothing_is_answered_until_the_minister_has_the_changes() 
     assert_eq!(bench.journal.query(&root, &lookup(bench.directory, "file")), Here::Elsewhere);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_read_that_sets_an_access_time_waits_while_its_directory_is_given_back() {
+    let mut bench = Bench::new();
+    let file = bench.create(bench.directory, "file", FileKind::Regular);
+    let read = |access| bench.journal.query(&Caller::root(), &Query::Read { inode: file, access });
+    let directories = [bench.directory];
+    // The journal is not sent, so this call does not end.
+    let mut giving_back = Box::pin(bench.journal.give_back(&directories, &bench.cache));
+    assert!(giving_back.as_mut().now_or_never().is_none());
+    assert!(matches!(read(AccessTimes::Never), Here::Done(Ok(_))));
+    assert_eq!(read(AccessTimes::Relative), Here::Wait);
+    drop(giving_back);
+    assert!(matches!(read(AccessTimes::Relative), Here::Done(Ok(_))));
+}
+
 #[test]
 fn a_directory_that_was_taken_back_before_it_arrived_is_not_adopted() {
     let bench = Bench::new();
