@@ -200,7 +200,7 @@ async fn after_a_doubt_nothing_is_answered_until_the_minister_has_the_changes() 
 
 #[tokio::test(start_paused = true)]
 async fn a_read_that_sets_an_access_time_waits_while_its_directory_is_given_back() {
-    let mut bench = Bench::new();
+    let bench = Bench::new();
     let file = bench.create(bench.directory, "file", FileKind::Regular);
     let read = |access| bench.journal.query(&Caller::root(), &Query::Read { inode: file, access });
     let directories = [bench.directory];
