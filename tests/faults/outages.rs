@@ -634,6 +634,8 @@ signal.pause()
 #[test]
 fn kept_data_is_saved_if_a_rival_has_replaced_its_file_and_only_when_it_fits_whole() {
     let mut cluster = hosts();
+    // A mount asks for room only if it knows of a quota, and it learns of none while it is cut off.
+    cluster.ctl(&["quota", "set", "--fs-path", "/", "--bytes", "10G"]).ok();
     let (top, rival) = holder_and_rival(&mut cluster);
     let kept = keep_in_a_cut(&cluster, &top.join("text"));
     fs::write(rival.join("new"), "theirs").unwrap();
