@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use ministry_roles_node::government::GovernmentMachine;
 use ministry_storage::RocksKv;
+use ministry_tests::hold::Hold;
 use ministry_tests::load::{Kind, Load};
 use ministry_tests::{Cluster, Ended, Plan, Program, wait};
 use ministry_transport::{Authority, Identity, PrivateKey, Role};
@@ -38,6 +39,13 @@ fn list(cluster: &Cluster, folder: &Path) -> Ended {
 fn renew(cluster: &Cluster, folder: &Path, role: Role) -> Program {
     let flag = if role == Role::Operator { "--admin" } else { "--identity" };
     cluster.plain_ctl().args([role.name(), "renew", flag, text(folder)])
+}
+
+/// Reads the authority from the data folder of a stopped node.
+fn authority_in(folder: &Path) -> Authority {
+    let state =
+        GovernmentMachine::open(Arc::new(RocksKv::open(&folder.join("state")).unwrap())).unwrap();
+    Authority::from_pem(state.government().authority()).unwrap()
 }
 
 /// Makes credentials with a stolen key. `key`: a folder with a client's key to use.
@@ -128,6 +136,24 @@ fn a_node_that_missed_two_rotations_returns_under_a_president_that_has_joined_si
 }
 
 #[test]
+fn an_operator_is_in_the_register_for_its_first_request() {
+    let mut cluster =
+        Cluster::with(Plan { nodes: 3, mounts: 0, hold_points: true, ..Plan::default() });
+    cluster.stop_node(0);
+    let authority = authority_in(&cluster.data(0));
+    cluster.start_all();
+    cluster.wait_until_healthy();
+    let _reports = Hold::at_nodes(cluster.top(), "contacts");
+    // Like the first operator of a cluster, these have a certificate without having used a token.
+    let [listing, rotating] = [(); 2].map(|()| forge(&cluster, &authority, Role::Operator, None));
+
+    let ctl = |folder: &Path| cluster.plain_ctl().args(["--admin", text(folder)]);
+    let listed = ctl(&listing).args(["operator", "list"]).ok();
+    assert!(listed.contains(&id(&listing, Role::Operator)), "{listed}");
+    ctl(&rotating).args(["authority", "rotate", "--yes"]).ok();
+}
+
+#[test]
 fn a_machine_that_cannot_save_the_new_authority_stays_outdated() {
     let mut cluster = Cluster::with(Plan { nodes: 3, mounts: 0, ..Plan::default() });
     cluster.add_limited_mount(&["--name", "secret"]);
@@ -160,10 +186,7 @@ fn after_a_theft_nothing_from_the_stolen_folder_is_admitted() {
     let folder = cluster.data(victim);
     cluster.wait_until_healthy();
     cluster.stop_node(victim);
-    let state =
-        GovernmentMachine::open(Arc::new(RocksKv::open(&folder.join("state")).unwrap())).unwrap();
-    let stolen = Authority::from_pem(state.government().authority()).unwrap();
-    drop(state);
+    let stolen = authority_in(&folder);
     let early = forge(&cluster, &stolen, Role::Operator, None);
     cluster.plain_ctl().args(["--admin", text(&early), "status"]).ok();
     wait::until_true(MINUTE, "the thief is in the register", || {

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ministry_transport::Incoming;
+use ministry_transport::{Incoming, hold_points};
 use ministry_types::Timestamp;
 use ministry_types::format::FeatureLevel;
 use ministry_types::limits::ATTEMPT_TIMEOUT;
@@ -162,6 +162,16 @@ impl Contacts {
         reported.await.unwrap_or(false)
     }
 
+    /// Reports the urgent contact of one caller now, because the answer to its request depends on the register.
+    ///
+    /// If that fails, the contact stays queued for [`Contacts::run`].
+    pub async fn report_caller(&self, caller: Subject) {
+        let queued = self.unreported.lock().get(&caller).cloned();
+        if let Some(contact) = queued.filter(|of| self.log.government().news(of) == News::Urgent) {
+            self.report(vec![contact]).await;
+        }
+    }
+
     /// Reports urgent contacts at once, and all others once in [`REPORT_INTERVAL`]. Cancel safe.
     pub async fn run(self: Arc<Self>) {
         let mut due = Instant::now() + REPORT_INTERVAL;
@@ -172,6 +182,7 @@ impl Contacts {
                 self.queue_connected();
             }
             while let Some(batch) = self.next_batch(least) {
+                hold_points::pass("contacts").await;
                 if self.report(batch.clone()).await {
                     let mut unreported = self.unreported.lock();
                     for contact in batch {

@@ -92,6 +92,13 @@ impl AdminService {
         }
     }
 
+    /// As [`Self::check_president`], for a request that reads the register, which must then have the caller.
+    async fn register_caller(&self) -> Result<(), AdminError> {
+        self.check_president().await?;
+        Box::pin(self.status.contacts.report_caller(self.caller)).await;
+        Ok(())
+    }
+
     /// Returns the reason for the orders of this caller.
     fn asked(&self) -> String {
         format!("{} asked for it", self.caller)
@@ -503,7 +510,7 @@ impl Admin for AdminService {
     }
 
     async fn certificates(self, _: Context) -> Result<Vec<Registered>, AdminError> {
-        self.check_president().await?;
+        self.register_caller().await?;
         self.log.group.linearize(ATTEMPT_TIMEOUT).await.map_err(|_| AdminError::NoPresident)?;
         Ok(self.log.government().certificates(|_, _| true))
     }

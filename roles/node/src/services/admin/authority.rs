@@ -30,6 +30,7 @@ impl AdminService {
         request: RotationRequest,
         is_dry_run: bool,
     ) -> Result<Vec<Subject>, AdminError> {
+        self.register_caller().await?;
         let checked = self.decide(|view| {
             request.theft.as_ref().map_or(Ok(()), |theft| check_majorities(view, theft.node))?;
             view.government.check_rotation(&request, self.caller, view.now)
