@@ -18,6 +18,4 @@ kind: StorageClass
 metadata: {name: ministry}
 provisioner: csi.ministry
 parameters: {directory: standard}
-# Pods wait in an outage. A volume keeps the options with which it was made.
-mountOptions: [hard]
 allowVolumeExpansion: true

@@ -32,6 +32,7 @@ spec:
             - {name: sockets, mountPath: /csi}
             - {name: secret, mountPath: /secret}
             - {name: state, mountPath: /state}
+            - {name: spool, mountPath: /var/spool/ministry}
             - {name: plugins, mountPath: /var/lib/kubelet/plugins, mountPropagation: Bidirectional}
             - {name: connections, mountPath: /sys/fs/fuse/connections}
       volumes:
@@ -39,4 +40,6 @@ spec:
         - {name: plugins, hostPath: {path: /var/lib/kubelet/plugins, type: Directory}}
         - {name: connections, hostPath: {path: /sys/fs/fuse/connections, type: Directory}}
         - {name: state, emptyDir: {}}
+        # Unsent changes must outlast this pod.
+        - {name: spool, hostPath: {path: /var/lib/kubelet/plugins/csi.ministry/spool, type: DirectoryOrCreate}}
         - {name: secret, secret: {secretName: ministry-client}}

@@ -8,7 +8,7 @@ use ministry_client::{Caching, Caller, Client, FsError, InodeId, OpenFlags};
 pub async fn hello(credentials: &Path) -> Result<Bytes, Box<dyn Error>> {
     let client = Client::from_credentials(credentials, Caching::Full).await?;
     let content = write_and_read(&client).await;
-    client.shutdown().await; // Also after an error, so that nobody waits for its leases.
+    client.shutdown().await?; // Also after an error, so that nobody waits for its leases.
     Ok(content?)
 }
 
@@ -19,6 +19,6 @@ async fn write_and_read(client: &Client) -> Result<Bytes, FsError> {
     client.write(&file, 0, Bytes::from("world")).await?;
     client.fsync(&file, false).await?;
     let content = client.read(&file, 0, 4096).await?;
-    client.close(file).await;
+    client.close(file).await?;
     Ok(content)
 }

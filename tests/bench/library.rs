@@ -86,7 +86,7 @@ impl Library {
 
 impl Drop for Library {
     fn drop(&mut self) {
-        self.runtime.block_on(self.client.shutdown());
+        self.runtime.block_on(self.client.shutdown()).ok();
     }
 }
 

@@ -152,7 +152,7 @@ async fn data(client: &Client, me: &Caller) -> Result<(), FsError> {
     let leases: ObjectLeases = client.leases(me, b"/file").await?;
     assert_eq!(leases.inode, made.inode);
     locks(client, me, &file).await?;
-    () = client.close(file).await;
+    () = client.close(file).await?;
     Ok(())
 }
 
@@ -189,7 +189,7 @@ async fn program(credentials: &Path, address: SocketAddr) -> Result<(), FsError>
 
     let connected: Result<Client, ConnectError> =
         Client::connect(config(credentials, vec![address])).await;
-    connected.unwrap().shutdown().await;
+    connected.unwrap().shutdown().await.unwrap();
     let connected: Result<Client, FromCredentialsError> =
         Client::from_credentials(credentials, Caching::Full).await;
     let client = connected.unwrap();
@@ -201,7 +201,7 @@ async fn program(credentials: &Path, address: SocketAddr) -> Result<(), FsError>
     data(&client, &Caller::root()).await?;
     let usage: FsUsage = client.statfs().await?;
     assert!(usage.free_bytes <= usage.total_bytes);
-    () = client.shutdown().await;
+    () = client.shutdown().await.unwrap();
     Ok(())
 }
 

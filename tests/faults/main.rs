@@ -4,6 +4,7 @@
 //! timing depends on the machine, so a repetition makes the same choices, but not with the same
 //! schedule. `MINISTRY_ROUNDS` sets how often everything is killed. Needs root.
 
+mod closed_files;
 mod everything;
 mod firewalls;
 mod hosts;

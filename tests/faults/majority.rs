@@ -91,11 +91,18 @@ fn calls_end_at_their_deadline(folder: &Path, meanwhile: impl FnOnce()) {
     });
 }
 
+/// Only the calls of a soft mount have a deadline.
+fn with_soft_mount(plan: Plan) -> Cluster {
+    let mut cluster = Cluster::with(Plan { mounts: 0, ..plan });
+    cluster.add_mount_with("soft");
+    cluster
+}
+
 #[test]
 fn what_keeps_a_majority_is_served_and_the_rest_ends_in_an_error_at_its_deadline() {
     let mut seed =
         Seed::of("what_keeps_a_majority_is_served_and_the_rest_ends_in_an_error_at_its_deadline");
-    let mut cluster = Cluster::start();
+    let mut cluster = with_soft_mount(Plan::default());
     let ministries = make_ministries(&cluster);
     let split = choose(&ministries, cluster.nodes(), &mut seed);
     println!("killed: {:?}; {} is served, {} is down", split.killed, split.served, split.down);
@@ -139,7 +146,7 @@ fn what_keeps_a_majority_is_served_and_the_rest_ends_in_an_error_at_its_deadline
 #[test]
 fn a_mount_works_again_after_all_nodes_were_gone() {
     let gone = Duration::from_secs(size("MINISTRY_AWAY_SECONDS", 7, 300));
-    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
+    let mut cluster = with_soft_mount(Plan { nodes: 3, ..Plan::default() });
     let folder = cluster.mount(0).join("folder");
     std::fs::create_dir(&folder).unwrap();
     let file = std::fs::File::create_new(folder.join("open")).unwrap();

@@ -272,7 +272,7 @@ fn a_reboot_of_the_switch_loses_no_closed_file() {
 #[test]
 fn a_soft_mount_keeps_accepted_lines_beyond_the_time_limit_of_its_calls() {
     let mut cluster = hosts();
-    let top = mount(&mut cluster, "");
+    let top = mount(&mut cluster, "soft");
     let (path, (sender, results)) = (top.join("log"), std::sync::mpsc::channel());
     let job = Job::start(move || {
         let mut log = open_log(&path);
@@ -491,7 +491,7 @@ fn a_mount_that_reaches_no_storage_keeps_no_file_from_others_for_ever() {
     sleep(SECOND);
     let read = |top: &Path| Program::new("cksum").arg(top.join("pages")).within(2 * GOING_ON).ok();
     read(&other);
-    let soft = mount(&mut cluster, "cache=none");
+    let soft = mount(&mut cluster, "soft,cache=none");
     wait::until_true(GOING_ON, "the mount has taken the file and given it up again", || {
         read(&soft);
         metric_at(&metrics, "ministry_client_sessions_lost_total") >= 2.0

@@ -59,6 +59,6 @@ fn of_two_private_copies_one_is_published_and_the_other_is_kept() {
         let session = client.open_session(&colleague, InodeId::ROOT, b"f").await.unwrap();
         assert_eq!(session.publish().await, Ok(Published::Replaced));
         story(&cluster, "cd m; says 9 stat -c %u f; as 7 cat f; fails as 8 cat f").ok();
-        client.shutdown().await;
+        client.shutdown().await.ok();
     });
 }

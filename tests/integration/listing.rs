@@ -144,6 +144,6 @@ fn a_large_directory_is_listed_whole_in_constant_memory_while_it_changes() {
     let rounds = runtime.block_on(churner).unwrap();
     assert!(rounds > 10, "nothing changed meanwhile: {rounds}");
     println!("{rounds} names came and went");
-    runtime.block_on(client.shutdown());
+    runtime.block_on(client.shutdown()).ok();
     cluster.assert_all_run();
 }

@@ -24,6 +24,7 @@ mod containers;
 mod content;
 mod coordination;
 mod damage;
+mod defaults;
 mod discards;
 mod diverged;
 mod edits;

@@ -182,11 +182,25 @@ fn the_next_new_file_in_a_directory_reports_that_others_were_lost() {
     });
     // Takes the directory back, and waits until the session of the stopped mount has ended.
     assert_eq!(fs::read_dir(there.join("new")).unwrap().count(), 1);
-    // Without a foreign change, the mount could still send the rest.
-    fs::create_dir(there.join("new/foreign")).unwrap();
+    // Without a change of one of its names, the mount could still send the rest.
+    fs::create_dir(there.join("new/f0")).unwrap();
     cluster.mount_process(0).process().signal(libc::SIGCONT);
     assert_eq!(File::create(new.join("next")).unwrap_err().raw_os_error(), Some(libc::EIO));
     File::create(new.join("next")).expect("it is reported once");
+}
+
+#[test]
+fn an_unrelated_name_displaces_no_file_of_a_mount_that_stood_still() {
+    let (mut cluster, [here, there]) = cluster_with_hold_points();
+    fs::create_dir(here.join("new")).unwrap();
+    let names = || (0..50).map(|number| format!("new/f{number}"));
+    stop_with_unsent(&mut cluster, 0, || {
+        names().for_each(|name| fs::write(here.join(&name), &name).unwrap());
+    });
+    fs::create_dir(there.join("new/foreign")).unwrap();
+    cluster.mount_process(0).process().signal(libc::SIGCONT);
+    File::open(&here).unwrap().sync_all().unwrap();
+    names().for_each(|name| assert_eq!(fs::read_to_string(there.join(&name)).unwrap(), name));
 }
 
 /// Makes each change in a directory wait for the log.

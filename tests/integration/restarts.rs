@@ -6,6 +6,9 @@ use ministry_tests::{Cluster, Program, cluster, sandbox, wait};
 
 use crate::MINUTE;
 
+/// With this option, a crash loses the journal.
+const NO_SPOOL: &str = "spool=/proc/nowhere";
+
 /// Runs a script with the mounts `$A` and `$B`. It can use the functions of `restarts.sh`.
 fn shell(options: &str, script: &str) {
     let mut cluster = Cluster::light(1);
@@ -153,7 +156,18 @@ fn a_lost_rename_fails_the_sync_of_both_files() {
             fails_with Input/output sync file; fails_with Input/output sync next
             sync file || sync file
         done"#;
-    shell(&format!("permissions=kernel,{HOLD_POINTS}"), script);
+    shell(&format!("permissions=kernel,{NO_SPOOL},{HOLD_POINTS}"), script);
+}
+
+#[test]
+fn a_crash_with_a_spool_loses_no_rename_and_reports_no_loss() {
+    let script = r#"
+        top=$A/top; old=$(worker)
+        mkdir "$top"; echo old > "$top/file"; echo new > "$top/next"; sync "$A"
+        with_unsent KILL "$old" "os.rename('$top/next', '$top/file')"
+        until ls "$top"; do sleep 0.1; done
+        grep new "$B/top/file"; sync "$top/file" "$top" "$A""#;
+    shell(HOLD_POINTS, script);
 }
 
 #[test]
@@ -166,7 +180,7 @@ fn the_sync_of_a_path_fails_if_a_crash_has_brought_its_old_file_back() {
         for path in "$top"/{sub/file,file}; do
             grep old "$path"; fails_with Input/output sync "$path"; sync "$path"
         done"#;
-    shell(HOLD_POINTS, script);
+    shell(&format!("{NO_SPOOL},{HOLD_POINTS}"), script);
 }
 
 #[test]

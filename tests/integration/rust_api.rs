@@ -44,7 +44,7 @@ fn connect(folder: &Path) -> Result<(), FromCredentialsError> {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = Client::from_credentials(folder, Caching::Read).await?;
         client.statfs().await.unwrap();
-        client.shutdown().await;
+        client.shutdown().await.ok();
         Ok(())
     })
 }

@@ -260,7 +260,7 @@ pub async fn work(number: usize, shared: Shared, client: Client, mut rng: SmallR
             (index, history.logs.all[index].inode)
         });
         if let Some(old) = open.take_if(|open| open.index != index) {
-            client.close(old.handle).await;
+            client.close(old.handle).await.ok();
         }
         if open.is_none() {
             let flags = OpenFlags { append: true, ..OpenFlags::READ_WRITE };

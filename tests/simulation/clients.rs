@@ -151,7 +151,7 @@ pub async fn prepare(shared: Shared, link: Link, security: Arc<Security>, mut rn
     });
     transactions::prepare(&shared, &client, InodeId::ROOT).await;
     shared.with(|history| history.shelf = Shelf::new(shelf));
-    client.shutdown().await;
+    client.shutdown().await.ok();
     trace::note("everything is prepared");
     shared.works(false);
 }
@@ -195,7 +195,7 @@ pub async fn work(
         assert!(ended.is_ok(), "a task of a client ends in order");
     }
     kernel.inspect(|task| task.abort());
-    client.shutdown().await;
+    client.shutdown().await.ok();
     trace::note("the client has ended");
     shared.works(false);
 }
@@ -373,7 +373,7 @@ impl Worker {
             Err(FsError::TimedOut) => self.shared.with(|history| history.counts.unknown += 1),
             Err(error) => trace::breach(format_args!("a write was answered: {error}")),
         }
-        self.client.close(handle).await;
+        self.client.close(handle).await.ok();
     }
 
     /// Takes one of the client's own items with its location.
@@ -485,7 +485,7 @@ impl Worker {
         let opened = self.client.open(&me(), register, OpenFlags::READ).await;
         let Some(handle) = read_answer(&self.shared, "opening", opened) else { return };
         let bytes = self.client.read(&handle, 0, 8).await;
-        self.client.close(handle).await;
+        self.client.close(handle).await.ok();
         let Some(bytes) = read_answer(&self.shared, "the register", bytes) else { return };
         let what = format!("{} the register", self.name);
         let found = match (bytes.len(), bytes.first_chunk::<8>()) {
@@ -591,7 +591,7 @@ async fn write_register(shared: Shared, client: Client) {
         }
         sleep(Duration::from_millis(15)).await;
     }
-    client.close(handle).await;
+    client.close(handle).await.ok();
 }
 
 /// After the faults, a new client must be able to create a file.
@@ -602,7 +602,7 @@ pub async fn probe(shared: Shared, link: Link, security: Arc<Security>, mut rng:
         Ok(_) => trace::note("a fresh create is answered"),
         Err(error) => trace::breach(format_args!("no fresh create after healing: {error}")),
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }
 
@@ -612,7 +612,7 @@ pub async fn inspect(shared: Shared, link: Link, security: Arc<Security>, mut rn
     if let Err(error) = inspect_all(&shared, &client).await {
         trace::breach(format_args!("the inspection had no answer in a cluster at peace: {error}"));
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }
 
@@ -668,7 +668,7 @@ async fn inspect_all(shared: &Shared, client: &Client) -> Result<(), FsError> {
     for (inode, allowed) in written {
         let handle = client.open(&me(), inode, OpenFlags::READ).await?;
         let found = client.read(&handle, 0, 4096).await?;
-        client.close(handle).await;
+        client.close(handle).await.ok();
         if !allowed.iter().any(|content| *content == found) {
             trace::breach(format_args!("inode {inode} holds {found:?}, not one of {allowed:?}"));
         }

@@ -242,7 +242,7 @@ pub async fn write(slot: usize, shared: Shared, client: Client, mut rng: SmallRn
         let pause = if rng.random_bool(0.15) { WRITER_REST } else { WRITER_PAUSE };
         sleep(Duration::from_millis(rng.random_range(pause))).await;
     }
-    client.close(handle).await;
+    client.close(handle).await.ok();
 }
 
 async fn open_to_write(slot: usize, shared: &Shared, client: &Client) -> (usize, FileHandle) {
@@ -301,7 +301,7 @@ pub async fn write_common(
         };
         open.read(page..page + 1).await.unwrap_or_else(|error| refused(&shared, file, error));
     }
-    client.close(handle).await;
+    client.close(handle).await.ok();
 }
 
 /// Writes single pages one after the other, in order or at random. A client may write them to storage later.
@@ -476,7 +476,7 @@ pub async fn inspect(shared: &Shared, client: &Client) -> Result<(), FsError> {
         }
         let handle = client.open(&me(), inode, OpenFlags::READ).await?;
         Open { shared, client, file, handle: &handle }.read(0..pages).await?;
-        client.close(handle).await;
+        client.close(handle).await.ok();
         if !shared.with(|history| history.files.all[file].may_be_damaged) {
             shared.with(|history| history.inspected.push(attributes));
         }

@@ -35,7 +35,7 @@ pub async fn work(shared: Shared, link: Link, security: Arc<Security>, mut rng: 
         Ok(()) | Err(FsError::TimedOut) => {}
         Err(error) => trace::breach(format_args!("a call in {NAME} was answered: {error}")),
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }
 

@@ -43,7 +43,7 @@ pub async fn work(owner: u64, shared: Shared, client: Client, mut rng: SmallRng)
             }
         }
         client.release_handle(&me(), &file).await;
-        client.close(file).await;
+        client.close(file).await.ok();
     }
 }
 

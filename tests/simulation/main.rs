@@ -530,6 +530,16 @@ fn a_write_that_arrives_after_its_session_has_ended_changes_nothing() {
 }
 
 #[test]
+fn a_late_write_changes_nothing_at_a_master_that_nobody_reaches_in_time() {
+    play(Scenario::SilentMaster);
+}
+
+#[test]
+fn a_spool_is_applied_once_and_over_nothing_newer() {
+    play_seeds(Scenario::Spools, 2);
+}
+
+#[test]
 fn an_open_orphan_survives_a_failover_and_holds_up_no_other() {
     play(Scenario::OrphanQueue);
 }

@@ -50,7 +50,7 @@ pub async fn work(shared: Shared, link: Link, security: Arc<Security>, mut rng: 
         }
         sleep(Duration::from_millis(rng.random_range(PAUSE))).await;
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }
 

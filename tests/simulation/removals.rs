@@ -48,7 +48,7 @@ pub async fn work(
         transactions::check_error(&shared, number, began, result);
         sleep(Duration::from_millis(rng.random_range(PAUSE))).await;
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
 }
 
 async fn round(

@@ -49,6 +49,7 @@ mod sharing;
 mod silent_clients;
 mod slow_read;
 mod snapshots;
+mod spools;
 mod spreading;
 mod stray_orders;
 mod streams;
@@ -125,6 +126,10 @@ pub enum Scenario {
     StrayOrders,
     /// A write of a client reaches storage after its session has ended, and after another client has written there.
     LateWrites,
+    /// The same, while no node reaches the master of the file for a moment.
+    SilentMaster,
+    /// A mount with a spool crashes or loses power, beside a rival.
+    Spools,
     /// The president and the minister lose power at the same moment.
     BothLeaders,
     /// A clerk is drained, and the minister does not reach the node that is to take its place.
@@ -282,7 +287,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    const ALL: [Scenario; 97] = [
+    const ALL: [Scenario; 99] = [
         Scenario::Generated,
         Scenario::ColdData,
         Scenario::ColdFiles,
@@ -303,6 +308,8 @@ impl Scenario {
         Scenario::ClientsCutOff,
         Scenario::StrayOrders,
         Scenario::LateWrites,
+        Scenario::SilentMaster,
+        Scenario::Spools,
         Scenario::BothLeaders,
         Scenario::UnreachableLearner,
         Scenario::Pauses,
@@ -405,6 +412,8 @@ impl Scenario {
             Scenario::ClientsCutOff => "clients-cut-off",
             Scenario::StrayOrders => "stray-orders",
             Scenario::LateWrites => "late-writes",
+            Scenario::SilentMaster => "silent-master",
+            Scenario::Spools => "spools",
             Scenario::BothLeaders => "both-leaders",
             Scenario::UnreachableLearner => "unreachable-learner",
             Scenario::Pauses => "pauses",
@@ -525,6 +534,8 @@ impl Scenario {
             Scenario::RevivedMinistries => revival::play(run, revival::Loss::Both).is_some(),
             Scenario::RevivedCluster => revival::play(run, revival::Loss::All).is_some(),
             Scenario::LateWrites => late_writes::play(run),
+            Scenario::SilentMaster => late_writes::silent_master(run),
+            Scenario::Spools => spools::play(run),
             Scenario::BothLeaders => both_leaders(run),
             Scenario::UnreachableLearner => recoveries::unreachable_learner(run),
             Scenario::Pauses => pauses::play(run),

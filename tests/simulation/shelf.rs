@@ -216,7 +216,7 @@ pub async fn write(number: usize, shared: Shared, client: Client, rng: SmallRng)
             Err(error) => trace::breach(format_args!("the shelf's writer was answered: {error}")),
         }
     }
-    writer.client.shutdown().await;
+    writer.client.shutdown().await.ok();
 }
 
 struct Writer {

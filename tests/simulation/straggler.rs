@@ -224,7 +224,7 @@ async fn succeed(client: &Client, target: Target, takeover: Takeover, progress: 
     let read = || async move {
         let file = client.open(&me(), inode, OpenFlags::READ).await?;
         let found = client.read(&file, 0, BYTES).await;
-        client.close(file).await;
+        client.close(file).await.ok();
         found
     };
     let take = || async move {
@@ -238,7 +238,7 @@ async fn succeed(client: &Client, target: Target, takeover: Takeover, progress: 
         };
         let taken = taken.await;
         client.release_handle(&me(), &file).await;
-        client.close(file).await;
+        client.close(file).await.ok();
         taken
     };
     let remove = || async move {
@@ -259,6 +259,6 @@ async fn succeed(client: &Client, target: Target, takeover: Takeover, progress: 
     if takeover != Takeover::Remove && insist("the last read", read).await.contains(&LATE) {
         trace::breach(format_args!("a late write has changed inode {inode}"));
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     *progress.lock() = Stage::Ended;
 }

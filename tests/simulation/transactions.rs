@@ -105,7 +105,7 @@ pub async fn write(
         }
     };
     tokio::join!(episodes, moves);
-    writer.client.shutdown().await;
+    writer.client.shutdown().await.ok();
 }
 
 /// Checks the result of the calls that a further client on a host has made since `began`.

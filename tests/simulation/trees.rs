@@ -84,7 +84,7 @@ pub async fn write(number: usize, shared: Shared, client: Client, mut rng: Small
         }
         sleep(Duration::from_millis(rng.random_range(PAUSE))).await;
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
 }
 
 /// Creates a directory with its files. Returns its index in the history.

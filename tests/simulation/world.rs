@@ -532,6 +532,13 @@ impl World {
         trace::set_host("world");
     }
 
+    /// Ends a client without a word to the cluster. With `announced`, its kernel closes the connections.
+    pub fn crash_client(&mut self, host: HostId, announced: bool) {
+        trace::note(format_args!("{} crashes, announced: {announced}", self.hosts[host].name));
+        self.network.crash(host, announced);
+        self.hosts[host].runtime = None;
+    }
+
     /// Begins to stop a node in order. When the flag is set, [`World::crash_node`] must end its process.
     pub fn shut_down(&mut self, number: usize) -> Arc<AtomicBool> {
         trace::note(format_args!("{} stops in order", self.hosts[number].name));

@@ -331,8 +331,18 @@ impl Cluster {
 
     /// Adds a mount with options as in `/etc/fstab`.
     pub fn add_mount_with(&mut self, options: &str) -> usize {
+        self.mount_again_with(self.mounts.len(), options)
+    }
+
+    /// Adds a mount with the credentials of an earlier one, and returns its number.
+    pub fn mount_again(&mut self, earlier: usize) -> usize {
+        self.mount_again_with(earlier, "")
+    }
+
+    /// As [`Cluster::mount_again`], with options.
+    pub fn mount_again_with(&mut self, earlier: usize, options: &str) -> usize {
         let number = self.mounts.len();
-        let name = format!("client-{number}");
+        let name = format!("client-{earlier}");
         let kept = self.top.join("clients").join(&name);
         let identity = if kept.exists() { kept } else { self.new_client(&name) };
         let mount = Mount::start_on(
@@ -346,6 +356,11 @@ impl Cluster {
         );
         self.mounts.push(mount);
         number
+    }
+
+    /// Returns the folder with the spools of all mounts.
+    pub fn spools(&self) -> PathBuf {
+        self.top.join("log").join(crate::mount::SPOOLS)
     }
 
     /// Creates credentials for a new client and returns their folder.

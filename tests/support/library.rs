@@ -20,6 +20,6 @@ pub(crate) fn take_top_directory(cluster: &Cluster) {
         let client = connect(cluster, "owner").await;
         let owner = SetAttributes { uid, gid, ..Default::default() };
         client.setattr(&Caller::root(), InodeId::ROOT, owner).await.unwrap();
-        client.shutdown().await;
+        client.shutdown().await.ok();
     });
 }

@@ -17,6 +17,9 @@ pub const OWN_PID_NAMESPACE: &str = "x-own-pid-namespace";
 /// With this one, a test can [hold](crate::hold) the work of a mount.
 pub const HOLD_POINTS: &str = "x-hold-points";
 
+/// The folder of the spools, beside the logs.
+pub(crate) const SPOOLS: &str = "spools";
+
 /// The start of another such option, whose value goes to the mount's switch for tests.
 const DELAYS: &str = "x-delays=";
 /// Begins a mount option with the group of the process, by which a firewall can tell its connections.
@@ -68,6 +71,7 @@ impl Mount {
             command.args(["--pid", "--kill-child"]).arg(ministryctl);
         }
         command.arg("mount").arg(path).arg("--foreground").arg("--identity").arg(identity);
+        command.env("MINISTRY_SPOOL", log.with_file_name(SPOOLS));
         if needs::is_root() {
             // As for a local disk; by default a mount has neither.
             command.args(["-o", "suid,dev"]);

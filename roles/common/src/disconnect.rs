@@ -4,9 +4,12 @@
 //! A minister calls [`everywhere`] where it does not know the files to fence. It asks each node itself. The nodes that
 //! answer pass the request on to the others.
 //!
+//! A node that nobody reaches can still accept a late write while it is a master. So the minister keeps the files from
+//! others until that node answers, is replaced, or counts as down.
+//!
 //! # Failure modes
 //!
-//! A node that nobody reaches in time is left out. If it runs and stays master, it can still accept a late write.
+//! If all in-sync members of a group count as down but are only cut off, its master can accept a late write when they return.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,14 +27,23 @@ use tokio::time::{Instant, timeout_at};
 /// distant node needs. Other clients wait for that.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Closes the connections at all nodes that are alive. Returns those that nobody has reached. Cancel safe.
+/// Returns the masters that count as alive. The president replaces any other master, unless its whole group is down.
+pub fn masters(map: &ClusterMap) -> BTreeSet<NodeId> {
+    &map.pgs.iter().map(|(_, group)| group.master).collect() & &alive(map)
+}
+
+fn alive(map: &ClusterMap) -> BTreeSet<NodeId> {
+    let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
+    alive.map(|(node, _)| *node).collect()
+}
+
+/// Closes the connections at all nodes that are alive. Returns those that have confirmed it. Cancel safe.
 pub async fn everywhere(
     peers: &Peers,
     map: &ClusterMap,
     clients: &BTreeSet<ClientId>,
 ) -> BTreeSet<NodeId> {
-    let alive = map.nodes.iter().filter(|(_, entry)| entry.condition == NodeCondition::Alive);
-    let alive: BTreeSet<NodeId> = alive.map(|(node, _)| *node).collect();
+    let nodes = alive(map);
     let direct = |node| ask(peers, map, node, clients, 3 * TIMEOUT);
     let relay = |node: NodeId, unreached: BTreeSet<NodeId>| async move {
         let target = Target::node(node, map.address(node)?);
@@ -40,7 +52,7 @@ pub async fn everywhere(
         };
         peers.call(target, Service::Node, 2 * TIMEOUT, call).await.ok()
     };
-    reach(&alive, direct, relay).await
+    &nodes - &reach(&nodes, direct, relay).await
 }
 
 /// Returns the nodes that neither their direct call nor a relay has reached.

@@ -63,7 +63,7 @@ pub async fn as_operator<T>(
             .map_err(|error: ConnectError| Failure::new(Kind::Unreachable, error))?;
         let found = ask(&client).await;
         let map = client.map().borrow().clone();
-        client.shutdown().await;
+        let _has_only_read = client.shutdown().await;
         Ok((found?, map))
     };
     timeout_at(access.deadline(), asking).await.unwrap_or_else(|_| {

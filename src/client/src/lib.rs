@@ -13,8 +13,8 @@
 //!     .await?;
 //! client.write(&file, 0, b"world".as_slice().into()).await?;
 //! client.fsync(&file, false).await?;
-//! client.close(file).await;
-//! client.shutdown().await;
+//! client.close(file).await?;
+//! client.shutdown().await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -38,11 +38,12 @@
 //! | folder | owners | job |
 //! |---|---|---|
 //! | `cluster/` | `Ministries`, `Usage` | the map, single attempts, backoff, deadlines |
+//! | `losses/` | `LossRecord` | which calls report a loss |
 //! | `storage/` | `DataPath` | chunks on storage nodes |
 //! | `cache/` | `RecordCache`, `DataCache` | what leases allow to answer without a message |
 //! | `files/` | `FileTables` | open files and held locks |
-//! | `pending/` | `Pending`, `Journal`, `WriteRights` | changes that are not durable yet |
-//! | `sessions/` | `Session`, `Sessions`, `Supervisor` | renewals, recalls, reclaims, sending the journal, following migrations |
+//! | `pending/` | `Pending`, `Journal`, `Spool`, `WriteRights` | changes that are not durable yet |
+//! | `sessions/` | `Session`, `Sessions`, `Supervisor` | renewals, recalls, reclaims, sending the journal, replaying spools, following migrations |
 //! | `metadata/` | `Metadata`, `Names` | changes and queries, with their retries |
 //! | `io/` | `Reader`, `Writer` | file data: the `Route` of a write, and its `ChunkChange` |
 //! | `locks/` | `Locks` | advisory locks and their leases |
@@ -64,6 +65,7 @@ mod cluster;
 mod files;
 mod io;
 mod locks;
+mod losses;
 mod metadata;
 mod pending;
 mod sessions;
@@ -79,9 +81,13 @@ pub use api::{client, names, open, read, regions, space, whole_file, write};
 pub use cluster::{progress, session_lease};
 pub use files::open_files;
 #[doc(hidden)]
+pub use losses::{LOSS_RECORD_WORDS, Loss, inode_hash};
+#[doc(hidden)]
 pub use ministry_transport::hold_points;
 pub use ministry_types::inode_flags::InodeFlags;
 pub use pending::journal;
+#[doc(hidden)]
+pub use pending::spool;
 pub use storage::{data_path, file_data};
 
 pub use api::conditional::ConditionalError;

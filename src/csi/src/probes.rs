@@ -1,4 +1,4 @@
-//! Questions to mounts that may not answer. With the option `hard`, a call waits as long as the cluster is away, and the kubelet keeps asking.
+//! Questions to mounts that may not answer. Without the option `soft`, a call waits as long as the cluster is away, and the kubelet keeps asking.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -11,12 +11,14 @@
 
 pub(crate) mod common_owner;
 pub(crate) mod former_owner;
+mod hidden_appends;
 pub(crate) mod inode_flags;
 pub(crate) mod ioctl;
 pub(crate) mod locks;
 pub(crate) mod removed;
 pub(crate) mod rename_races;
 pub(crate) mod replace;
+pub(crate) mod risks;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,7 +33,6 @@ use ministry_types::{
     Attributes, Caller, Capabilities, FileKind, FsError, InodeId, SpaceChange, limits,
 };
 
-use crate::callers::caller_thread;
 use crate::callers::lookup_timeouts::LookupTimeouts;
 use crate::callers::path_walks::PathWalks;
 use crate::callers::requester::{Requester, Trust};
@@ -217,8 +218,8 @@ impl Adapter {
             }
             found => found.and_then(Result::ok),
         };
-        if let Some(open) = open.as_ref().filter(|_| fields.size.is_some())
-            && undoes_write(open, who).await
+        if let Some((open, size)) = open.as_ref().zip(fields.size)
+            && self.undoes_write(open, size, who).await
         {
             return Ok(self.client.getattr(caller, inode).await?);
         }
@@ -305,10 +306,6 @@ impl Adapter {
         let _opening = self.timeouts.opening(attributes.inode);
         self.pages.forces_attributes(attributes.inode);
         let shown = self.show(who.uid(), &attributes);
-        // It only shares an entry with those that have lost changes.
-        if attributes.btime == attributes.ctime {
-            self.shared.take_loss(attributes.inode);
-        }
         let opened = self.register(file, opening.synchronous)?;
         self.known_inodes.replied(&attributes);
         name.inspect(|name| self.timeouts.created((parent, name)));
@@ -326,9 +323,9 @@ impl Adapter {
             flags: file.carried_flags(),
             ..HandleRecord::new(kind, inode, file.opener(), None)
         };
-        let number = self
-            .files
-            .insert(OpenFile { file, synchronous, has_failed_write, regions }, &record)?;
+        let open = OpenFile { file: file.clone(), synchronous, has_failed_write, regions };
+        let number = self.files.insert(open, &record)?;
+        file.keep_cursor_in(self.shared.cursor(number));
         Ok(Opened {
             number,
             flags: self.pages.open(inode, access, (size, told)),
@@ -393,11 +390,15 @@ impl Adapter {
     ) -> Result<u32, Failure> {
         let _background = self.arrivals.background(flags.contains(WriteFlags::FUSE_WRITE_CACHE));
         let open = self.open_file(inode, number, true)?;
-        open.check_place(status.append && !flags.contains(WriteFlags::FUSE_WRITE_CACHE))?;
+        let is_write_back = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let appends = !is_write_back
+            && (status.append
+                || self.is_hidden_append(&open, (offset, status.direct), writer).await);
+        open.check_place(appends)?;
         let kills = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = match (kills, open.file.may_have_set_ids()) {
             // The kernel names no user for pages, but the change feed needs one.
-            (false, _) if flags.contains(WriteFlags::FUSE_WRITE_CACHE) => {
+            (false, _) if is_write_back => {
                 open.file.opener().clone().with_capabilities(Capabilities::ALL)
             }
             (false, _) => writer.caller_without_groups().with_capabilities(Capabilities::ALL),
@@ -405,10 +406,14 @@ impl Adapter {
             // The groups only matter for those bits, and must be read from `/proc`.
             (true, false) => writer.caller_without_groups().with_capabilities(Capabilities::NONE),
         };
-        let file = open.file.clone().on_behalf_of(caller).appending(status.append);
+        let file = open.file.clone().on_behalf_of(caller).appending(appends);
         let file = file.writing_through(status.synchronous || status.direct);
         let failed = |_: &FsError| open.has_failed_write.store(true, Ordering::Relaxed);
-        let written = if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+        if status.synchronous && !is_write_back {
+            // The write is its own `fsync`, so one report does for both.
+            file.check_losses_at_sync().inspect_err(failed)?;
+        }
+        let written = if is_write_back {
             let write = pin!(self.pages.write_back(&file, offset, data));
             self.background_limit.watch(Some(&file), write).await?
         } else {
@@ -462,13 +467,13 @@ impl Adapter {
 
     /// Copies data from file to file. May copy fewer bytes than requested.
     pub(crate) async fn copy_range(
-        &self,
+        self: &Arc<Self>,
         writer: Requester,
         (source, source_number, from): (InodeId, Number, u64),
         (target, target_number, to): (InodeId, Number, u64),
         length: u64,
     ) -> Result<u64, Failure> {
-        let _change = (self.timeouts.change(target), self.shared.change(target));
+        let _change = (self.timeouts.change(target), self.change(target));
         let source = self.open_file(source, source_number, false)?;
         let target = self.open_file(target, target_number, true)?;
         target.check_place(false)?;
@@ -518,6 +523,7 @@ impl Adapter {
             Ok(open) => self.client.flush(&open.file).await.map_err(Failure::from),
             Err(missing) => Err(missing.into()),
         };
+        self.note_closed(inode);
         // Not an error: locks that cannot be released in time are released later.
         let _ = self.client.release_owner(&Caller::root(), inode, owner).await;
         if self.note_locks(number) {
@@ -529,14 +535,9 @@ impl Adapter {
     pub(crate) async fn sync(&self, number: Number, data_only: bool) -> Result<(), Failure> {
         let open = self.files.get(number)?;
         let (inode, since) = (open.file.inode(), self.shared.now());
-        let mut synced = self.client.fsync(&open.file, data_only).await;
-        self.record_losses();
-        if self.shared.take_loss(inode) | (!open.file.flags().write && self.shared.take_path_loss())
-        {
-            synced = Err(FsError::Damaged);
-        }
+        let synced = self.client.fsync(&open.file, data_only).await;
         if synced.is_ok() {
-            self.shared.synced(inode, since);
+            self.shared.secured(inode, since);
         } else {
             // Writes may be lost. Storing their bytes again must count as a change.
             self.pages.replaced(open.file.inode(), 0..u64::MAX, false).await;
@@ -550,7 +551,7 @@ impl Adapter {
         let open = self.files.remove(number)?;
         self.client.release_handle(&Caller::root(), &open.file).await;
         self.pages.close(open.file.inode(), open.file.flags()).await;
-        self.client.close(open.file.clone()).await;
+        self.client.release(open.file.clone());
         Ok(())
     }
 
@@ -559,7 +560,7 @@ impl Adapter {
         self.pages.stop().await;
         self.directories.drain();
         for open in self.files.drain() {
-            self.client.close(open.file.clone()).await;
+            self.client.release(open.file.clone());
         }
     }
 
@@ -640,16 +641,6 @@ impl Adapter {
         };
         directory.position.next_page(directory::list_after(offset), ask).await
     }
-}
-
-/// Returns whether a change of the size comes from the kernel itself. If an asynchronous write behind the end fails, the
-/// kernel truncates the file to the size that it knew. That would remove what other mounts have appended since.
-async fn undoes_write(open: &OpenFile, who: Requester) -> bool {
-    if !open.has_failed_write.swap(false, Ordering::Relaxed) {
-        return false;
-    }
-    let is_in_write = move || caller_thread::is_not_truncating(who.thread());
-    tokio::task::spawn_blocking(is_in_write).await.unwrap_or(false)
 }
 
 fn open_flags(opening: Opening) -> OpenFlags {

@@ -190,11 +190,6 @@ impl Mount {
         Parked::begin(&self.adapter, &self.gate).await
     }
 
-    /// Returns whether an earlier process has lost changes, and no sync of the mount has reported that.
-    pub fn take_loss(&self) -> bool {
-        self.adapter.shared.take_mount_loss()
-    }
-
     /// Returns the mount point, without symbolic links.
     pub fn path(&self) -> &Path {
         &self.place.path

@@ -12,8 +12,9 @@ use crate::daemon::Daemon;
 use crate::{sudo_user, variable};
 
 /// What a cluster has in the folder, which may hold other files too. The mark comes first, so that no half of a cluster starts.
-pub const PARTS: [&str; 9] = [
+pub const PARTS: [&str; 10] = [
     "created",
+    "spool",
     "nodes",
     "admin",
     "client",

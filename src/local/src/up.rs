@@ -118,8 +118,8 @@ async fn give_root_away(nodes: &Nodes<'_>) -> Result<(), Failure> {
             let owner = SetAttributes { uid: Some(uid), gid: Some(gid), ..Default::default() };
             top = client.setattr(root, InodeId::ROOT, owner).await;
         }
-        client.shutdown().await;
-        top.context("cannot set the owner of the top directory")?;
+        let ended = client.shutdown().await;
+        top.and(ended).context("cannot set the owner of the top directory")?;
     }
     Ok(nodes.state.remove(&["owner-pending"])?)
 }
@@ -132,7 +132,8 @@ async fn mount(nodes: &Nodes<'_>) -> anyhow::Result<()> {
         .arg("--identity")
         .arg(state.path("client"))
         .arg("--log")
-        .arg(state.path("log/mount.log"));
+        .arg(state.path("log/mount.log"))
+        .env("MINISTRY_SPOOL", state.path("spool"));
     if settings.dashboards {
         command.args(["--metrics", &loopback(settings.mount_metrics_port())]);
     }

@@ -139,15 +139,18 @@ pub fn leave_working_directory() {
     }
 }
 
+/// Returns the folder for the logs and spools of an ordinary user.
+pub fn state_folder() -> Option<PathBuf> {
+    let state = std::env::var_os("XDG_STATE_HOME").filter(|value| !value.is_empty());
+    let home = || home().map(|home| home.join(".local/state"));
+    Some(state.map(PathBuf::from).or_else(home)?.join("ministry"))
+}
+
 fn default_log(place: &Path) -> Result<PathBuf, Failure> {
     let folder = if rustix::process::geteuid().is_root() {
         PathBuf::from("/var/log/ministry")
     } else {
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        let state = variable("XDG_STATE_HOME").map(PathBuf::from);
-        let home = || home().map(|home| home.join(".local/state"));
-        let state = state.or_else(home);
-        state.ok_or_else(|| usage("HOME is not set: give a log file with --log"))?.join("ministry")
+        state_folder().ok_or_else(|| usage("HOME is not set: give a log file with --log"))?
     };
     Ok(folder.join(log_name(place)))
 }

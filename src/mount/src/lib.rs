@@ -29,6 +29,7 @@ mod presence;
 pub mod profile_socket;
 mod serve;
 mod source;
+mod spools;
 mod succession;
 mod unmount;
 pub mod upgrade;

@@ -27,7 +27,7 @@ const KNOWN: &str = "ro rw allow_other noallow_other exec noexec suid nosuid dev
     noatime strictatime diratime nodiratime sync async dirsync uid= gid= subdir= name= credentials= \
     timeout= log= log_format= trace slow= metrics= cache= cache_size= kernel_cache= io= \
     max_background= read_ahead= threads= nonempty remount allow_suid allow_dev snapshot= \
-    permissions= hard soft";
+    permissions= hard soft spool=";
 
 /// Options for mount(8), systemd and the kernel's mount table. They have no effect here.
 const IGNORED: [&str; 22] = [
@@ -130,8 +130,10 @@ pub struct Options {
     pub log: Option<PathBuf>,
     /// `log_format=`.
     pub log_format: Option<LogFormat>,
-    /// `hard`, `soft`.
-    pub hard: bool,
+    /// `soft`, `hard`.
+    pub soft: bool,
+    /// `spool=`.
+    pub spool: Option<PathBuf>,
     /// `trace`.
     pub trace: bool,
     /// `slow=`.
@@ -232,14 +234,14 @@ impl Options {
             "dirsync" => self.sync_directories = true,
             // Releases have had these, and they make no program faster.
             "readdirplus" | "noreaddirplus" => {}
-            "hard" => self.hard = true,
-            "soft" => self.hard = false,
+            "hard" => self.soft = false,
+            "soft" => self.soft = true,
             "trace" => self.trace = true,
             "nonempty" => self.non_empty = true,
             "remount" => self.remount = true,
             "uid" | "gid" | "subdir" | "name" | "credentials" | "timeout" | "log" | "metrics"
             | "log_format" | "slow" | "cache" | "cache_size" | "max_background" | "read_ahead"
-            | "threads" | "kernel_cache" | "io" | "snapshot" | "permissions" => {
+            | "threads" | "kernel_cache" | "io" | "snapshot" | "permissions" | "spool" => {
                 return Err(usage(format!("the option '{name}' needs a value: {name}=…")));
             }
             _ => return Ok(false),
@@ -256,6 +258,8 @@ impl Options {
             "name" => self.name = Some(filled(name, value)?),
             "credentials" => self.credentials = Some(filled(name, value)?.into()),
             "timeout" => self.timeout = Some(time(value).map_err(|why| wrong(name, value, &why))?),
+            "spool" if value.starts_with('/') => self.spool = Some(value.into()),
+            "spool" => return Err(wrong(name, value, "give the absolute path of a folder")),
             "log" => self.log = Some(filled(name, value)?.into()),
             "log_format" => {
                 self.log_format = Some(value.parse().map_err(|why| wrong(name, value, why))?)
@@ -351,7 +355,7 @@ impl Options {
             io: self.io,
             permissions: self.permissions,
             kernel_cache: self.kernel_cache,
-            hard: self.hard,
+            hard: !self.soft,
             trace: self.trace,
             slow: self.slow.unwrap_or(plain.slow),
             ..plain
@@ -432,7 +436,7 @@ mod tests {
     fn every_option_that_is_named_as_known_is() {
         for name in KNOWN.split_whitespace() {
             let text = match name.strip_suffix('=') {
-                Some("subdir") => "subdir=/x".to_owned(),
+                Some(name @ ("subdir" | "spool")) => format!("{name}=/x"),
                 Some(name @ ("timeout" | "slow")) => format!("{name}=3s"),
                 Some("log_format") => "log_format=json".to_owned(),
                 Some("metrics") => "metrics=127.0.0.1:1".to_owned(),

@@ -11,7 +11,7 @@ use ministry_types::text::PathText;
 pub enum Outcome {
     /// The process has not finished.
     Pending = b'p',
-    /// The nodes have every change.
+    /// Every change is durable.
     Sent = b's',
     /// The cluster has not answered for a minute. The process may go on waiting.
     Unreachable = b'u',
@@ -28,7 +28,7 @@ impl Outcome {
         known.into_iter().find(|outcome| *outcome as u8 == byte).unwrap_or(Outcome::Died)
     }
 
-    /// Fails unless the nodes have every change of the mount at `place`.
+    /// Fails unless every change of the mount at `place` is durable.
     pub fn check(self, place: &Path) -> Result<(), Failure> {
         let (kind, text) = match self {
             Outcome::Sent => return Ok(()),

@@ -21,7 +21,7 @@ use ministry_types::text::PathText;
 use ministry_types::{FileKind, FsError, InodeId};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, block_in_place};
 use tokio::time::{sleep, timeout};
 
 use crate::channel::{self, Channel, Message};
@@ -30,6 +30,7 @@ use crate::outcome::Outcome;
 use crate::patience::{Miss, Patience};
 use crate::plan::Plan;
 use crate::profile_socket::ProfileSocket;
+use crate::spools::Spools;
 use crate::{addresses, background, cache_size, metrics_page, place, succession, usage, worker};
 
 /// How long programs can still use a mount after a signal.
@@ -80,15 +81,27 @@ async fn serve(
         tasks.spawn(cache_size::follow_memory(client.clone()));
     }
     options.read_only |= client.is_read_only();
-    let mut found = None;
+    let (mut found, mut spools) = (None, Spools::new(plan, &contact.credentials.identity));
     if held.is_none() {
+        block_in_place(|| {
+            client.use_spool(spools.own(client.lineage().instance).map(|own| own.opened));
+            spools.send_others(&client, !options.read_only, &mut tasks);
+        });
         let why = async |_| contact.no_minister(&plan.source.path).await;
-        (options.root, found) = tokio::select! {
-            root = patience.repeat(|| find_root(&client, plan), why) => root?,
-            reason = client.outdated_cluster() => return Err(Failure::text(Kind::Failed, reason)),
+        // Its first call waits until those spools are sent.
+        let root = tokio::select! {
+            root = patience.repeat(|| find_root(&client, plan), why) => root,
+            reason = client.outdated_cluster() => Err(Failure::text(Kind::Failed, reason)),
         };
         // Another command may have waited beside this one.
-        place::refuse_second_mount(&options.mount_point)?;
+        match root.and_then(|root| place::refuse_second_mount(&options.mount_point).map(|()| root))
+        {
+            Ok(root) => (options.root, found) = root,
+            Err(failure) => {
+                spools.end().await;
+                return Err(failure);
+            }
+        }
     }
     // It has a descriptor of the mount.
     drop(patience);
@@ -101,8 +114,8 @@ async fn serve(
         ];
         let mount = match held {
             Some(held) => {
-                succession::take_over(holder, Standby::resume(client.clone(), &options, held)?)
-                    .await?
+                let standby = Standby::resume(client.clone(), &options, held)?;
+                succession::take_over(holder, standby, &mut spools).await?
             }
             None => mount(&client, found, options)
                 .await
@@ -123,6 +136,7 @@ async fn serve(
     let result = served.await;
     // `umount` waits for this process, so that no server waits for this client afterwards.
     close_sessions(&client).await;
+    spools.end().await;
     result
 }
 
@@ -214,12 +228,12 @@ async fn wait(
     };
     tracing::info!(path = %mount.path().text(), "unmounted");
     drop(profiles);
-    let mut outcome = send_rest(client, mount).await;
+    let mut outcome = sync_rest(client).await;
     holder.send(&Message::Ended(outcome as u8), &[]);
     if may_linger && (outcome == Outcome::Unreachable || client.has_unsaved_changes()) {
-        tracing::warn!("the last changes wait; a signal gives them up");
+        tracing::warn!("the last changes wait; after a signal, only those in the spool are kept");
         tokio::select! {
-            last = keep_sending(client, mount, credentials, outcome) => outcome = last,
+            last = keep_sending(client, credentials, outcome) => outcome = last,
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
@@ -228,10 +242,9 @@ async fn wait(
     ended.map_err(|error| Failure::text(Kind::Failed, format!("the mount failed: {error}")))
 }
 
-/// Sends the last changes of a mount that has ended, for the time of an operation.
-async fn send_rest(client: &Client, mount: &Mount) -> Outcome {
-    match client.flush_all().await {
-        Ok(()) if mount.take_loss() => Outcome::Lost,
+/// Makes the last changes of a mount that has ended durable, for the time of an operation.
+async fn sync_rest(client: &Client) -> Outcome {
+    match client.sync_all().await {
         Ok(()) => Outcome::Sent,
         Err(error) => {
             tracing::error!(%error, "not all changes have reached the cluster");
@@ -240,20 +253,16 @@ async fn send_rest(client: &Client, mount: &Mount) -> Outcome {
     }
 }
 
-/// Goes on until all changes are applied or saved. Whoever removes or replaces the credentials has given the cluster up.
-async fn keep_sending(
-    client: &Client,
-    mount: &Mount,
-    credentials: &Path,
-    first: Outcome,
-) -> Outcome {
+/// Goes on until all changes are applied or saved. Whoever removes, replaces or revokes the credentials has given the cluster up.
+async fn keep_sending(client: &Client, credentials: &Path, first: Outcome) -> Outcome {
     let is_wanted = || match Identity::load(credentials, Role::Client) {
+        Ok(_) if client.is_refused() => false,
         Ok(identity) => identity.peer().cluster == client.map().borrow().cluster,
         Err(error) => !matches!(error, IdentityFileError::NotJoined { .. }),
     };
     let mut outcome = first;
     while outcome == Outcome::Unreachable && is_wanted() {
-        outcome = send_rest(client, mount).await;
+        outcome = sync_rest(client).await;
     }
     while client.has_unsaved_changes() && is_wanted() {
         sleep(UNSAVED_PAUSE).await;

@@ -6,11 +6,17 @@ use std::os::fd::AsFd;
 
 use ministry_fuse::{Carried, Mount, Standby};
 use rustix::fs::MemfdFlags;
+use tokio::task::block_in_place;
 
 use crate::channel::{self, Channel, Message};
+use crate::spools::Spools;
 
 /// Serves when the holder says that the previous worker has ended.
-pub async fn take_over(holder: &Channel, standby: Standby) -> io::Result<Mount> {
+pub async fn take_over(
+    holder: &Channel,
+    standby: Standby,
+    spools: &mut Spools,
+) -> io::Result<Mount> {
     holder.send_connection(standby.connection());
     let (first, mut carried) = (holder.receive().await?, None);
     if first.0 != Message::Serve {
@@ -23,7 +29,8 @@ pub async fn take_over(holder: &Channel, standby: Standby) -> io::Result<Mount> 
     }
     let cause = if carried.is_some() { "upgrade" } else { "crash" };
     metrics::counter!("ministry_fuse_restarts_total", "cause" => cause).increment(1);
-    standby.take_over(carried).await
+    let spool = block_in_place(|| spools.own(standby.instance()));
+    standby.take_over(carried, spool).await
 }
 
 /// Waits until the holder asks for the state. Cancel safe.

@@ -13,7 +13,7 @@ use crate::presence::Watch;
 use crate::{place, usage};
 
 /// Unmounts and waits until the process that served the mount has exited. Fails unless every write is
-/// on the servers. Blocks.
+/// durable. Blocks.
 pub fn take_away(
     directory: &Path,
     lazy: bool,

@@ -446,6 +446,10 @@ metrics_table! {
         "Times that the client has waited until such changes were in the log. Waits for room in its backlog do not count.";
     "ministry_client_journal_lost_total" Counter Count Stable []
         "Such changes that were lost before they were sent.";
+    "ministry_client_replayed_steps_total" Counter Count Experimental []
+        "Such changes that an earlier process has left in a spool, and that this one has sent.";
+    "ministry_client_spool_full_total" Counter Count Experimental []
+        "Changes that waited for the minister because the spool was full.";
     "ministry_client_staged_files_total" Counter Count Stable ["to"]
         "Staged files, by where their content went: to storage, or to the log because storage did not accept it.";
     "ministry_client_young_files_total" Counter Count Stable []

@@ -16,7 +16,9 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -34,6 +36,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::SOFTWARE;
 use crate::address_book::AddressBook;
+use crate::identity::Identity;
 use crate::name;
 use crate::refusals::Refusals;
 use crate::resolve::{Resolver, Unresolved};
@@ -198,6 +201,8 @@ pub struct Dialer {
     book: AddressBook,
     /// The answer of a node that has this identity as revoked.
     own_revocation: watch::Sender<Option<String>>,
+    /// A handshake has failed since the last good one, and the certificate of this identity had expired then.
+    has_expired: AtomicBool,
 }
 
 impl std::fmt::Debug for Dialer {
@@ -217,6 +222,7 @@ impl Dialer {
             resolver: Resolver::new(Arc::clone(&connector)),
             book: AddressBook::default(),
             own_revocation: watch::Sender::default(),
+            has_expired: AtomicBool::new(false),
             connector,
             security,
             revocations,
@@ -262,6 +268,11 @@ impl Dialer {
     /// See [`Security::is_outdated`].
     pub fn is_outdated(&self) -> bool {
         self.security.is_outdated()
+    }
+
+    /// Returns whether the nodes refuse this identity, because it is revoked or has expired.
+    pub fn is_refused(&self) -> bool {
+        self.own_revocation.borrow().is_some() || self.has_expired.load(Ordering::Relaxed)
     }
 
     /// Waits until a node refuses this identity as revoked, and returns its answer. Cancel safe.
@@ -319,6 +330,13 @@ impl Dialer {
             && refusal.kind == RefusalKind::Revoked
         {
             self.own_revocation.send_replace(Some(refusal.text.clone()));
+        }
+        if let Ok(_) | Err(ConnectError::Tls { .. }) = &result {
+            let has_expired = |identity: Identity| {
+                UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() > identity.validity().1)
+            };
+            let has_expired = result.is_err() && self.security.identity().is_some_and(has_expired);
+            self.has_expired.store(has_expired, Ordering::Relaxed);
         }
         if let Err(error) = &result {
             match error {

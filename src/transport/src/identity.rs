@@ -293,6 +293,11 @@ impl Identity {
         leads_to(std::slice::from_ref(&self.certificate), &self.authorities[0])
     }
 
+    /// Returns the bytes of the private key, from which keys for local files are derived. A renewal keeps them.
+    pub fn secret(&self) -> Vec<u8> {
+        self.key.key.serialize_der()
+    }
+
     /// Returns the subject and cluster of this identity.
     pub fn peer(&self) -> PeerIdentity {
         self.peer

@@ -109,6 +109,12 @@ impl FeatureLevel {
     /// Quiet data can move to tiers.
     pub const TIERS: FeatureLevel = FeatureLevel(4);
 
+    /// A late journal conflicts only over the names that it changes.
+    pub const CONFLICTS_BY_NAME: FeatureLevel = FeatureLevel(5);
+
+    /// A ministry remembers that it has ended the suspension of a client which a minister began without.
+    pub const FORGOTTEN_LATE_SESSIONS: FeatureLevel = FeatureLevel(5);
+
     /// Fails if a program whose highest level is `max` does not have the rules of this one.
     pub fn check(self, max: FeatureLevel) -> Result<(), UnsupportedLevel> {
         if self <= max { Ok(()) } else { Err(UnsupportedLevel { level: self, max }) }

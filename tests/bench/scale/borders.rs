@@ -94,7 +94,7 @@ fn concurrently(
     };
     let all = || rig.runtime.block_on(try_join_all((0..CLIENTS).map(&deliver))).map(drop);
     let seconds = measure(rig, idle, all)?;
-    clients.iter().for_each(|client| rig.runtime.block_on(client.shutdown()));
+    clients.iter().try_for_each(|client| rig.runtime.block_on(client.shutdown()))?;
     Ok(seconds / (each * CLIENTS) as f64)
 }
 

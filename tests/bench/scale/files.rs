@@ -64,7 +64,7 @@ fn measure(files: usize) -> Result<Value> {
             Ok(client.unlink(&root, directory, &name).await.map(drop)?)
         });
     cost(&rig, &mut row, "removal", files / REMOVED, || rig.runtime.block_on(removals))?;
-    rig.runtime.block_on(client.shutdown());
+    rig.runtime.block_on(client.shutdown()).ok();
     sleep(Duration::from_secs(3));
     cost(&rig, &mut row, "refill", files, || add_clerk(&rig))?;
     cost(&rig, &mut row, "check", files, || Ok(rig.cluster.ctl(&["check"]).within(PATIENCE).ok()))?;

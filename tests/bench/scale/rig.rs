@@ -131,7 +131,7 @@ impl Rig {
             anyhow::Ok(directories)
         };
         let directories = self.runtime.block_on(try_join_all(parents.iter().map(fill)))?;
-        self.runtime.block_on(client.shutdown());
+        self.runtime.block_on(client.shutdown()).ok();
         Ok(directories.concat())
     }
 

@@ -40,7 +40,7 @@ pub fn run(scale: &Scale) -> Result<Vec<Value>> {
         rig.runtime.block_on(client.unlink(&root, directory, name.as_bytes()))?;
         du(files - round - 1)
     })?;
-    rig.runtime.block_on(client.shutdown());
+    rig.runtime.block_on(client.shutdown()).ok();
     Ok(vec![json!({
         "case": format!("ministryctl du of {files} files"),
         "first_ms": first,

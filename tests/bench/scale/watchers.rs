@@ -38,7 +38,7 @@ fn cost(rig: &Rig, files: usize, feed: &str) -> Result<Value> {
         "calls_per_second": files as f64 / began.elapsed().as_secs_f64(),
         "nodes_cpu_seconds": rig.nodes_cpu_seconds()? - cpu,
     });
-    rig.runtime.block_on(client.shutdown());
+    rig.runtime.block_on(client.shutdown()).ok();
     Ok(row)
 }
 
@@ -80,7 +80,7 @@ fn measure(
         let arrivals = tokio::time::timeout(Duration::from_secs(60), try_join_all(tasks)).await??;
         let arrivals = arrivals.into_iter().collect::<Result<Vec<_>>>()?.concat();
         for client in clients.iter().chain([&writer]) {
-            client.shutdown().await;
+            client.shutdown().await.ok();
         }
         anyhow::Ok(Vec::from_iter(arrivals.into_iter().map(|(change, at)| at - began[change])))
     })?;

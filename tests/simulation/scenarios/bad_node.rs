@@ -356,7 +356,7 @@ impl Stage<'_> {
                 connect_by(link, who, &mut rng, Arc::new(WorldClock::default()), Caching::None)
                     .await;
             files.run(job, &client, &mut rng).await;
-            client.shutdown().await;
+            client.shutdown().await.ok();
             shared.works(false);
         });
     }

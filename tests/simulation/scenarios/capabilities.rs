@@ -77,7 +77,7 @@ where
                     "a call of limited client {number} has failed: {error}"
                 ));
             }
-            client.shutdown().await;
+            client.shutdown().await.ok();
             shared.works(false);
         },
     );

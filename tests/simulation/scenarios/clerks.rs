@@ -144,8 +144,8 @@ where
             let reader = connect_by(link, security, &mut rng, clock, caches[1]).await;
             ask_many(&reader).await.expect("the cluster is at peace");
             program(writer.clone(), reader.clone()).await.expect("no call fails");
-            writer.shutdown().await;
-            reader.shutdown().await;
+            writer.shutdown().await.ok();
+            reader.shutdown().await.ok();
             shared.works(false);
         },
         RECOVERS,

@@ -72,7 +72,7 @@ pub fn play(run: &mut Run) -> bool {
             if let Err(error) = done.await {
                 trace::breach(format_args!("a call has failed: {error}"));
             }
-            client.shutdown().await;
+            client.shutdown().await.ok();
             shared.works(false);
         });
         // The shuffle needs a round trip for nearly each file.
@@ -100,7 +100,7 @@ async fn fill(client: &Client) -> Result<(), FsError> {
         let (name, flags) = (name.as_bytes(), OpenFlags::READ_WRITE);
         let (_, file) = client.create_and_open(&me(), directory, name, 0o644, flags, true).await?;
         client.write(&file, 0, content(name).into()).await?;
-        client.close(file).await;
+        client.close(file).await.ok();
         Ok::<_, FsError>(())
     };
     let enter = async |parent, name: &str| match client.lookup(&me(), parent, name.as_bytes()).await
@@ -123,7 +123,7 @@ async fn read(client: &Client, of: &Attributes, name: &[u8]) -> Result<(), FsErr
     if client.read(&file, 0, 1 << 16).await? != content(name) {
         trace::breach(format_args!("file {} has other content", of.inode));
     }
-    client.close(file).await;
+    client.close(file).await.ok();
     Ok(())
 }
 

@@ -77,7 +77,7 @@ impl Clients {
                     )
                     .await?;
                 writer.write(&file, 0, name(of.inode.0).into()).await?;
-                writer.close(file).await;
+                writer.close(file).await.ok();
                 files.push(of.inode);
             }
         }
@@ -113,7 +113,7 @@ impl Clients {
     async fn read(&self, inode: InodeId) -> Result<Timestamp, FsError> {
         let file = self.reader.open(&me(), inode, OpenFlags::READ).await?;
         assert_eq!(self.reader.read(&file, 0, 100).await?, name(inode.0));
-        self.reader.close(file).await;
+        self.reader.close(file).await.ok();
         Ok(self.reader.getattr(&me(), inode).await?.atime)
     }
 

@@ -234,7 +234,7 @@ fn start_worker(run: &mut Run, is_over: Signal, rounds: Arc<AtomicUsize>) {
                 sleep(Duration::from_millis(250)).await;
             }
             expect("the sync", client.sync_all().await, Ok(()));
-            client.shutdown().await;
+            client.shutdown().await.ok();
             shared.works(false);
         },
     );

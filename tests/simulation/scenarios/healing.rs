@@ -67,7 +67,7 @@ async fn fill(shared: Shared, link: Link, security: Arc<Security>, mut rng: Smal
     let client = connect(link, security, &mut rng).await;
     let content = Bytes::from(vec![7; LARGE_BYTES as usize]);
     client.put(&me(), InodeId::ROOT, b"large", 0o644, content).await.expect("nothing fails");
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }
 

@@ -24,6 +24,10 @@ const STEP: u64 = 10_000;
 const EXPIRED: u64 = 6_500;
 /// Files that are tried until the master of one has no office.
 const ATTEMPTS: u8 = 20;
+/// Too short for the president to replace a master.
+const SILENCE: u64 = 150;
+/// The minister's line in the log then.
+const UNREACHED: &str = "a master does not answer";
 const CUT: &str = "the minister is cut from the master";
 
 /// What happens to the minister before the session ends.
@@ -33,6 +37,8 @@ enum Minister {
     Fails,
     /// It is cut from the master of the file, unless that one has an office. The number is that of the attempt.
     LosesMaster(u8),
+    /// No node reaches the master for [`SILENCE`], which begins so many milliseconds after the write.
+    MissesMaster(u64),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -59,16 +65,36 @@ pub fn play(run: &mut Run) -> bool {
     is_well && trace::has_since(0, CUT)
 }
 
-/// Cuts the minister from the master of a file, unless that one has an office.
-fn cut_from_master(run: &Run, minister: usize, inode: InodeId) {
+/// The session expires at about 5 s. One of these silences covers the attempts of the minister then.
+pub fn silent_master(run: &mut Run) -> bool {
+    let mut is_well = run.come_up();
+    for after in (0..12).map(|attempt| 4_780 + 5 * attempt) {
+        let minister = Minister::MissesMaster(after);
+        is_well = is_well && Case { lease: Lease::OwnDirectory, seen: NEWER, minister }.play(run);
+    }
+    is_well && trace::has_since(0, UNREACHED)
+}
+
+/// Returns the master of a file, unless that one has an office.
+fn plain_master(run: &Run, minister: usize, inode: InodeId) -> Option<usize> {
     let pgs = &run.map().pgs;
     let group = run.map().group_of(inode, 0).and_then(|pg| pgs.get(pg)).expect("data is placed");
     let master = run.world.number(group.master).expect("a node");
-    if master != minister && run.world.status(master).is_some_and(|status| !status.president) {
-        trace::note(CUT);
-        run.world.network.cut(minister, master);
-        run.world.network.cut(master, minister);
+    let is_plain =
+        master != minister && run.world.status(master).is_some_and(|status| !status.president);
+    is_plain.then_some(master).inspect(|_| trace::note(CUT))
+}
+
+/// Breaks all calls of the other nodes to one, for [`SILENCE`].
+fn silence(run: &mut Run, master: usize) -> bool {
+    let (others, mut is_well) = (|| (0..node_count()).filter(|node| *node != master), true);
+    others().for_each(|node| run.world.network.cut(node, master));
+    for _ in 0..SILENCE / 5 {
+        is_well = is_well && run.steps(5);
+        others().for_each(|node| run.world.network.reset(node, master));
     }
+    others().for_each(|node| run.world.network.heal(node, master));
+    is_well
 }
 
 impl Case {
@@ -88,17 +114,28 @@ impl Case {
         run.world.freeze(host);
         let minister = run.map().ministries[&MinistryId::ROOT].minister.expect("it is served");
         let node = run.world.number(minister).expect("a node");
+        let (inode, mut left) = (*inode.get().expect("it is written"), EXPIRED);
         match self.minister {
             Minister::Stays => {}
+            Minister::MissesMaster(after) => {
+                let master = plain_master(run, node, inode);
+                if !run.steps(after) || master.is_some_and(|master| !silence(run, master)) {
+                    return false;
+                }
+                left = EXPIRED.saturating_sub(after);
+            }
             Minister::Fails => {
                 run.world.crash_node(node, true);
                 run.world.start_node(node);
             }
             Minister::LosesMaster(_) => {
-                cut_from_master(run, node, *inode.get().expect("it is written"))
+                if let Some(master) = plain_master(run, node, inode) {
+                    run.world.network.cut(node, master);
+                    run.world.network.cut(master, node);
+                }
             }
         }
-        if !is_sent || !run.steps(EXPIRED) || !self.visit(run, self.seen == NEWER) {
+        if !is_sent || !run.steps(left) || !self.visit(run, self.seen == NEWER) {
             return false;
         }
         (0..node_count()).for_each(|node| run.world.network.heal(host, node));
@@ -153,7 +190,7 @@ impl Case {
                     trace::breach(format_args!("{self:?}: the file has {first:?}"));
                 }
             }
-            client.shutdown().await;
+            client.shutdown().await.ok();
             shared.works(false);
         };
         run.client("visitor", program, STEP)

@@ -71,7 +71,7 @@ pub fn queue(run: &mut Run) -> bool {
         if client.read(&file, 0, CONTENT.len()).await? != CONTENT {
             trace::breach("an open file has lost its content");
         }
-        client.close(file).await;
+        client.close(file).await.ok();
         has_ended.wait().await;
         Ok(client)
     });

@@ -145,7 +145,7 @@ impl Clients {
         for ((name, bytes), file) in written.into_iter().zip(files) {
             let size = self.reader.lookup(&me(), directory, name).await?.size;
             check("size of a written file", size, 4 * bytes..=4 * bytes);
-            writer.close(file).await;
+            writer.close(file).await.ok();
         }
         Ok(())
     }

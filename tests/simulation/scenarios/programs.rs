@@ -109,7 +109,7 @@ fn start_boxed(run: &mut Run, name: &str, cache: Caching, program: Program) -> H
         |link: Link, security: Arc<Security>, mut rng: SmallRng| async move {
             let clock = Arc::new(WorldClock::default());
             match program(connect_by(link, security, &mut rng, clock, cache).await).await {
-                Ok(client) => client.shutdown().await,
+                Ok(client) => _ = client.shutdown().await,
                 Err(error) => trace::breach(format_args!("a call has failed: {error}")),
             }
             shared.works(false);
@@ -151,7 +151,7 @@ pub fn create_ministries(run: &mut Run, count: usize) {
             };
             operator.create_ministry(attributes.inode, &name).await;
         }
-        client.shutdown().await;
+        client.shutdown().await.ok();
         shared.works(false);
     });
 }

@@ -287,8 +287,8 @@ async fn work(team: Team, nested: Vec<InodeId>, steps: Steps) -> Result<(), FsEr
     steps.has_died.wait().await;
     team.here.unlink(&me(), team.top, b"last").await?;
     expect("dead client", resize(&team.here, &filler, LIMIT).await, Ok(()));
-    team.here.shutdown().await;
-    team.there.shutdown().await;
+    team.here.shutdown().await.ok();
+    team.there.shutdown().await.ok();
     Ok(())
 }
 

@@ -151,7 +151,7 @@ pub fn moved_orphan(run: &mut Run) -> Option<()> {
         asked.wait().await;
         // Longer than a call waits for an orphan that it takes for an open one.
         sleep(2 * SECOND).await;
-        client.close(file).await;
+        client.close(file).await.ok();
         Ok(client)
     });
     let (refused, moved) = (is_refused.clone(), has_moved.clone());

@@ -191,7 +191,7 @@ async fn fill(shared: Shared, link: Link, security: Arc<Security>, mut rng: Smal
             .await
             .expect("the disks have room");
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }
 
@@ -203,6 +203,6 @@ async fn read(shared: Shared, link: Link, security: Arc<Security>, mut rng: Smal
             trace::breach(format_args!("file {number} has lost its content"));
         }
     }
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }

@@ -54,11 +54,11 @@ pub fn play(run: &mut Run) -> Option<()> {
         client.write(&file, 0, vec![1].into()).await?;
         tokio::time::sleep(std::time::Duration::from_millis(200)).await;
         client.write(&file, 0, vec![1; 20_000].into()).await?;
-        client.close(file).await;
+        client.close(file).await.ok();
         // The journal waits for the content of the first file, so the log does not have the second yet.
         let (_, file) = client.create_and_open(&me(), own, b"second", 0o644, flags, true).await?;
         client.write(&file, 0, vec![2; 20_000].into()).await?;
-        client.close(file).await;
+        client.close(file).await.ok();
         client.flush_all().await?;
         Ok(client)
     });

@@ -72,6 +72,6 @@ async fn give(
     }
     let made = client.create(&me(), inode, b"file", NewObject::file(0o644)).await;
     made.expect("the directory is still in its ministry");
-    client.shutdown().await;
+    client.shutdown().await.ok();
     shared.works(false);
 }

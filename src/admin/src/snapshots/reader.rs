@@ -63,7 +63,8 @@ impl<'a> Reader<'a> {
             Ok(()) => Box::pin(work(&reader)).await,
             Err(failure) => Err(failure),
         };
-        connection.client.shutdown().await;
+        // A restore has synced, and reported the result.
+        let _has_no_changes = connection.client.shutdown().await;
         result
     }
 

@@ -40,6 +40,7 @@ use crate::io::opener::Opener;
 use crate::io::reader::Reader;
 use crate::io::writer::Writer;
 use crate::locks::Locks;
+use crate::losses::LossRecord;
 use crate::metadata::Metadata;
 use crate::metadata::names::Names;
 use crate::sessions::Sessions;
@@ -88,7 +89,7 @@ pub struct DataSetup {
     pub map_wanted: Arc<Notify>,
     /// Random number by which storage nodes distinguish this client from others.
     pub incarnation: u64,
-    open_files: Arc<OpenTable>,
+    losses: Arc<LossRecord>,
     suspects: Arc<Suspects>,
     capabilities: Arc<CapabilityFetcher>,
 }
@@ -99,7 +100,7 @@ impl DataSetup {
         let streams = DataStreams::new(self.dialer, self.incarnation);
         let router = DataRouter::new(Arc::new(streams), self.map, self.map_wanted)
             .with_capabilities(self.capabilities);
-        DataPath::for_open_files(router.reporting_to(self.suspects), self.open_files)
+        DataPath::reporting_to(router.reporting_to(self.suspects), self.losses)
     }
 }
 
@@ -175,6 +176,13 @@ impl ClientInner {
     }
 }
 
+impl Drop for ClientInner {
+    fn drop(&mut self) {
+        // They refer to the sessions.
+        self.sessions.replays.abort();
+    }
+}
+
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let map = self.core.sessions.ministries.maps.newest();
@@ -247,7 +255,7 @@ impl Client {
         let data = data(DataSetup {
             capabilities: Arc::clone(&capabilities),
             suspects: Arc::clone(&suspects),
-            open_files: Arc::clone(&open_files),
+            losses: Arc::clone(&open_files.losses),
             dialer: Arc::clone(peers.dialer()),
             map: maps.watch(),
             map_wanted: maps.doubts(),
@@ -299,12 +307,16 @@ impl Client {
     }
 
     /// Waits until all writes are logged, and closes all sessions, so that no server waits for this
-    /// client. Calls still in progress continue under new sessions.
-    pub async fn shutdown(&self) {
-        self.core.writer.shutdown().await;
-        self.core.sessions.settle_all().await;
+    /// client. Calls still in progress continue under new sessions. Fails as [`Client::flush_all`], after it has
+    /// closed the sessions.
+    pub async fn shutdown(&self) -> Result<(), FsError> {
+        let sent = self.core.writer.shutdown().await;
+        if sent != Err(FsError::TimedOut) {
+            self.core.sessions.settle_all().await;
+        }
         self.core.locks.return_all_leases().await;
         self.core.sessions.close_all().await;
+        sent
     }
 }
 

@@ -49,7 +49,7 @@ impl Client {
                 .open(caller, source.inode, OpenFlags { read: false, ..OpenFlags::READ })
                 .await?;
             let synced = self.fsync(&file, false).await;
-            self.close(file).await;
+            self.release(file);
             synced?;
         }
         let (from, to) = ((parent, name.to_vec()), (new_parent, new_name.to_vec()));

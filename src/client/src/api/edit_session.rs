@@ -55,7 +55,7 @@ impl EditSession {
         let from = (parent, temporary.as_bytes());
         client.fsync(&copy, false).await?;
         client.link(&caller, inode, parent, from.1).await?;
-        client.close(copy).await;
+        client.close(copy).await?;
         match client.replace_if(&caller, from, (parent, &name), original).await {
             Ok(()) => Ok(Published::Replaced),
             Err(ConditionalError::Fs(error)) => Err(error),

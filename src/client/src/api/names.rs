@@ -158,6 +158,25 @@ impl Client {
     ) -> Result<(), FsError> {
         let whiteout = Usage::new(0, mode.leaves_whiteout().into());
         let _charge = self.core.metadata.charge(parent, whiteout).await?;
+        let (from, to) = ((parent, name), (new_parent, new_name));
+        let careful = Box::pin(self.prepare_rename(caller, from, to, mode)).await?;
+        match self.rename_now(caller, from, to, careful).await {
+            // The target has appeared meanwhile.
+            Err(FsError::Exists) if careful != mode => {
+                Box::pin(self.sync_before_replacing(caller, from)).await?;
+                self.rename_now(caller, from, to, mode).await
+            }
+            result => result,
+        }
+    }
+
+    async fn rename_now(
+        &self,
+        caller: &Caller,
+        (parent, name): (InodeId, &[u8]),
+        (new_parent, new_name): (InodeId, &[u8]),
+        mode: RenameMode,
+    ) -> Result<(), FsError> {
         let (name, new_name) = (name.to_vec(), new_name.to_vec());
         let operation = Operation::Rename { parent, name, new_parent, new_name, mode };
         let change = timed("rename", |_| self.core.metadata.change(caller, operation));

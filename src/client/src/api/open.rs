@@ -67,15 +67,25 @@ impl Client {
         Ok((self.shown(attributes), file))
     }
 
-    /// Reports lost writes, as `close(2)` does for one descriptor. Waits until storage has all data, but not until
-    /// it is durable: the minister has all writes in memory and logs them soon. If it fails before, this client
-    /// sends them to the next one.
+    /// Reports lost writes, as `close(2)` does for one descriptor. Waits until storage has all data and the log has the
+    /// size that it needs, but not until the data is durable. The content of a small new file can stay in this client.
     pub async fn flush(&self, handle: &FileHandle) -> Result<(), FsError> {
         self.core.writer.flush(handle).await
     }
 
-    /// Closes the handle. The file is closed with its last handle.
-    pub async fn close(&self, handle: FileHandle) {
-        drop(handle);
+    /// Closes the handle after a [`Client::flush`], also if that fails. The file is closed with its last handle, and the
+    /// nodes sync its data a moment later.
+    pub async fn close(&self, handle: FileHandle) -> Result<(), FsError> {
+        let flushed = if handle.flags.write { self.flush(&handle).await } else { Ok(()) };
+        self.release(handle);
+        flushed
+    }
+
+    /// As [`Client::close`], for a handle that was flushed.
+    #[doc(hidden)]
+    pub fn release(&self, handle: FileHandle) {
+        if let Some(path) = self.core.sessions.data.as_path().filter(|_| handle.flags.write) {
+            path.sync_soon(handle.inode());
+        }
     }
 }

@@ -15,6 +15,7 @@ use self::folder::{Batch, Saver};
 use self::home::Home;
 use super::client::Client;
 use crate::cluster::pauses::{abandoned, check_awaited, with_patience};
+use crate::pending::spool::Spooled;
 use crate::pending::unsent::{Folder, Unsent};
 
 /// Returns the supplementary groups of a user with a group.
@@ -29,7 +30,13 @@ impl Client {
     /// Returns how often this client could not apply changes that it had accepted.
     #[doc(hidden)]
     pub fn loss_count(&self) -> u64 {
-        self.core.sessions.pending.losses.events()
+        self.core.sessions.losses.events()
+    }
+
+    /// Returns whether the nodes refuse the certificate of this client. That is no outage, so its calls should not wait.
+    #[doc(hidden)]
+    pub fn is_refused(&self) -> bool {
+        self.core.sessions.ministries.is_refused()
     }
 
     /// Runs some work. If `is_hard`, its calls wait for the cluster without a time limit. Tasks that it starts do not.
@@ -72,8 +79,10 @@ impl Client {
             let mut taken = DropGuard::new(BTreeMap::<u32, Batch>::new(), |lost| {
                 queue.switch(false);
                 for (uid, batch) in lost {
-                    let count = batch.changes.len();
-                    tracing::error!(uid, count, "unsent changes are not saved, and are lost");
+                    let count = batch.changes.iter().filter(|of| of.spooled.is_none()).count();
+                    if count > 0 {
+                        tracing::error!(uid, count, "unsent changes are not saved, and are lost");
+                    }
                 }
             });
             loop {
@@ -110,6 +119,10 @@ impl Client {
     ) -> usize {
         let (unsent, mut saved) = (&self.core.sessions.pending.unsent, 0);
         for change in new {
+            // After a power cut, a step must not be applied that is saved already.
+            if let Some(spooled) = &change.spooled {
+                spooled.sync().await;
+            }
             batches.entry(change.user.0).or_default().changes.push(change);
         }
         for batch in batches.values_mut() {
@@ -121,7 +134,10 @@ impl Client {
                     tracing::error!(uid, count, folder, "unsent changes are saved");
                     unsent.note_folder(Folder { user: uid, directory, path });
                     count_changes("saved", count);
-                    saved += batch.changes.drain(..).map(|change| change.bytes()).sum::<usize>();
+                    for change in batch.changes.drain(..) {
+                        saved += change.bytes();
+                        change.spooled.into_iter().for_each(Spooled::release);
+                    }
                 }
                 Err(error) if batch.refused < count => {
                     tracing::error!(uid, count, %error,

@@ -1,13 +1,15 @@
 //! Lets a client in a new process go on as an earlier one. It is for the mount, and not part of the promised API.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_types::locks::LockOwner;
 use ministry_types::{Caller, FsError, InodeId, MinistryId};
 
 use super::client::Client;
 use crate::files::open_files::{FileHandle, OpenFlags};
+use crate::losses::Loss;
+use crate::pending::spool::OpenedSpool;
 
 /// What identifies a running client at the ministries.
 #[derive(Debug, Clone, Default)]
@@ -39,10 +41,31 @@ impl FileHandle {
     pub fn carried_flags(&self) -> u8 {
         let OpenFlags { read, write, execute, append, no_access_time, .. } = self.flags;
         let is_unnamed = self.file().is_unnamed.load(Ordering::Acquire);
-        let (is_append_only, is_refused) = (self.is_append_only(), self.has_unreported_refusals());
+        // Only a program of the last release reads this bit, when it takes the mount back.
+        let is_refused = self.check_losses_at_close().is_err();
+        let is_append_only = self.is_append_only();
         let bits =
             [read, write, execute, append, no_access_time, is_append_only, is_unnamed, is_refused];
         bits.into_iter().rfold(0, |all, bit| all << 1 | u8::from(bit))
+    }
+
+    /// Keeps its place in the record of losses in memory that outlives the process. It must be called right after the open.
+    #[doc(hidden)]
+    pub fn keep_cursor_in(&self, word: &'static AtomicU64) {
+        self.losses().1.keep_in(word);
+    }
+
+    /// Goes on at the place in the record of losses that an earlier process has left.
+    #[doc(hidden)]
+    pub fn resume_cursor_in(&self, word: &'static AtomicU64) {
+        self.losses().1.resume_in(word);
+    }
+
+    /// Returns whether its next `fsync` must report a loss since its open.
+    #[doc(hidden)]
+    pub fn has_unreported_loss(&self) -> bool {
+        let (record, cursor) = self.losses();
+        record.is_due_at_sync(self.inode(), cursor)
     }
 
     /// Returns who has opened it.
@@ -65,25 +88,66 @@ impl Client {
         }
     }
 
-    /// Returns whether the end of this process would neither lose a change that has returned, nor hide a loss.
-    pub fn has_sent_all(&self) -> bool {
-        let sessions = &self.core.sessions;
+    /// Keeps the record of losses in memory that outlives the process, or goes on with the record there. No file may be open.
+    pub fn keep_losses_in(&self, words: &'static [AtomicU64]) {
+        self.core.sessions.losses.keep_in(words);
+    }
+
+    /// Records a loss that only the mount knows of.
+    pub fn record_loss(&self, loss: Loss) {
+        self.core.sessions.losses.record(loss);
+    }
+
+    /// Returns whether the next sync of everything must report a loss.
+    pub fn has_unreported_loss(&self) -> bool {
+        self.core.sessions.losses.is_due_at_sync_of_all()
+    }
+
+    /// As [`Client::sync_all`], but leaves the report of a loss to a program. Returns whether the cluster has answered.
+    pub async fn sync_for_successor(&self) -> bool {
+        match self.core.writer.syncer.send_all(true).await {
+            Err(FsError::TimedOut) => return false,
+            Err(_) => self.record_loss(Loss::Other),
+            Ok(()) => {}
+        }
+        true
+    }
+
+    /// Syncs in the background what a process that has crashed may have left unsynced at storage.
+    pub fn adopt_unsynced(&self) {
+        let (sessions, map) = (&self.core.sessions, self.core.sessions.ministries.maps.newest());
+        let groups = Vec::from_iter(map.pgs.iter().map(|(pg, _)| map.pools.range(pg)));
+        sessions.data.as_path().inspect(|path| path.adopt_unsynced(&groups));
+    }
+
+    /// Returns the files for which [`Client::is_at_risk`] holds.
+    pub fn files_at_risk(&self) -> Vec<InodeId> {
+        let pending = &self.core.sessions.pending;
         // In the order in which a change passes through them.
-        sessions.pending.behind.unwritten().is_empty()
-            && !sessions.all().iter().any(|of| of.journal.is_sending())
-            && sessions.pending.unlogged.ministries().is_empty()
-            && !sessions.pending.losses.has_write_error()
+        let kept = pending.behind.unwritten();
+        kept.into_iter().chain(pending.unlogged.files()).collect()
+    }
+
+    /// Returns whether the end of this process may lose data or attributes of an inode, apart from the steps of journals.
+    pub fn is_at_risk(&self, inode: InodeId) -> bool {
+        let pending = &self.core.sessions.pending;
+        pending.behind.has(inode) || pending.unlogged.has(inode)
+    }
+
+    /// Returns whether a journal has steps that neither the log nor a spool has.
+    pub fn has_steps_at_risk(&self) -> bool {
+        let sessions = &self.core.sessions;
+        sessions.pending.spool().is_none()
+            && sessions.all().iter().any(|of| of.journal.is_sending())
     }
 
     /// Returns what the last change of a name has moved there and removed, if the end of this process would undo it.
     pub fn unsent_at(&self, to: (InodeId, &[u8])) -> Vec<InodeId> {
+        if !self.has_steps_at_risk() {
+            return Vec::new();
+        }
         let sessions = self.core.sessions.all();
         sessions.iter().flat_map(|of| of.journal.unsent_at(to)).flatten().collect()
-    }
-
-    /// Passes on the objects that have lost changes since the last call, and whether changes of names may be among these.
-    pub fn take_harmed(&self, take: impl FnMut(InodeId, bool)) {
-        self.core.sessions.pending.losses.take_harmed(take);
     }
 
     /// Returns the leases on locks. Then returns whether a successor can take over without fences. No call may run.
@@ -93,32 +157,33 @@ impl Client {
         self.core.locks.return_all_leases().await
             && sessions.files.locks.is_at_rest()
             && sessions.are_all_open()
-            && self.has_sent_all()
+            && self.files_at_risk().is_empty()
+            && !sessions.all().iter().any(|of| of.journal.is_sending())
     }
 
-    /// Returns the owners for a [`CarriedFile`], and whether its next `fsync` must fail. Fails if it has lost its locks.
-    pub fn carried_state(&self, file: &FileHandle) -> Result<(Vec<LockOwner>, bool), FsError> {
+    /// Returns the owners for a [`CarriedFile`]. Fails if it has lost its locks.
+    pub fn carried_locks(&self, file: &FileHandle) -> Result<Vec<LockOwner>, FsError> {
         let book = &self.core.sessions.files.locks;
         let owners = book.holders(file.inode(), file.id());
-        if book.is_lost_for(file.locks()) {
-            Err(FsError::LocksLost)
-        } else {
-            Ok((owners, file.has_unreported_losses()))
-        }
+        if book.is_lost_for(file.locks()) { Err(FsError::LocksLost) } else { Ok(owners) }
     }
 
     /// Takes the place of a client whose process has ended, and opens its files without a message. It must be the first
-    /// call. `is_orderly`: that client had come to rest.
+    /// call. `is_orderly`: that client had come to rest. `spool`: see [`Client::use_spool`].
     pub fn succeed(
         &self,
         lineage: &Lineage,
         is_orderly: bool,
         files: Vec<CarriedFile>,
+        spool: Option<OpenedSpool>,
     ) -> Result<Vec<FileHandle>, FsError> {
         let sessions = &self.core.sessions;
         sessions.ministries.set_numbering(lineage.instance, lineage.next_session);
         sessions.succeed(&lineage.ministries, is_orderly, || {
-            files.into_iter().map(|file| self.reopen(file)).collect()
+            let files = files.into_iter().map(|file| self.reopen(file)).collect();
+            // After the files, because the ministry must keep those that the steps remove.
+            self.use_spool(spool);
+            files
         })
     }
 
@@ -126,7 +191,7 @@ impl Client {
         &self,
         CarriedFile { inode, caller, flags, locks }: CarriedFile,
     ) -> Result<FileHandle, FsError> {
-        let [read, write, execute, append, no_access_time, is_append_only, is_unnamed, is_refused] =
+        let [read, write, execute, append, no_access_time, is_append_only, is_unnamed] =
             std::array::from_fn(|at| flags >> at & 1 == 1);
         let (sessions, flags) = (
             &self.core.sessions,
@@ -141,9 +206,6 @@ impl Client {
             flags,
         };
         file.file().is_unnamed.fetch_or(is_unnamed, Ordering::AcqRel);
-        if is_refused {
-            file.inherit_refusal();
-        }
         for owner in locks {
             let ministry = sessions.ministries.owner(inode).unwrap_or(MinistryId::ROOT);
             sessions.files.locks.adopt(ministry, (inode, owner), file.id());

@@ -68,7 +68,7 @@ impl Client {
         self.write(&file, 0, data).await?;
         self.fsync(&file, false).await?;
         let attributes = self.getattr(caller, file.inode()).await;
-        self.close(file).await;
+        self.close(file).await?;
         attributes
     }
 
@@ -115,7 +115,7 @@ impl Client {
             }
         }
         let attributes = self.getattr(caller, inode).await?;
-        self.close(file).await;
+        self.close(file).await?;
         Ok((attributes, content.into()))
     }
 }

@@ -4,12 +4,15 @@
 //! [`Client::fsync`]. [`FsError::TimedOut`] may leave a write done in part.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_types::FsError;
 
 use super::client::Client;
 use crate::files::open_files::FileHandle;
+use crate::pending::write_rights::WHOLE_FILE;
+use crate::sessions::session::Session;
 
 impl Client {
     /// Writes all of `data` at `offset`, or at the end if the file was opened for appending.
@@ -32,6 +35,18 @@ impl Client {
         data: Bytes,
     ) -> Result<u64, FsError> {
         self.core.writer.write(handle, Some(offset), data, false).await
+    }
+
+    /// Returns whether a file certainly ends at an offset, because nobody else can have written it.
+    #[doc(hidden)]
+    pub fn surely_ends_at(&self, handle: &FileHandle, offset: u64) -> bool {
+        let (sessions, inode) = (&self.core.sessions, handle.inode());
+        let is_own = |of: Arc<Session>| of.journal.owns(inode) && sessions.is_reliable(&of);
+        sessions.open_session_of(inode).is_some_and(is_own)
+            || sessions
+                .pending
+                .behind
+                .ends_at(inode, offset, || sessions.alone_since(inode, &WHOLE_FILE))
     }
 
     /// Writes back the dirty pages of a memory map. As [`Client::write_at`], but drops the bytes

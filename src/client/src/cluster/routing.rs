@@ -120,6 +120,11 @@ impl Ministries {
         self.sessions_drawn.store(next, Ordering::Relaxed);
     }
 
+    /// Returns whether the nodes refuse the certificate of this client, because it is revoked or has expired.
+    pub fn is_refused(&self) -> bool {
+        self.peers.dialer().is_refused()
+    }
+
     /// Returns the rights of this client.
     pub fn grant(&self) -> Grant {
         self.maps.grant().map(|issued| issued.grant).unwrap_or_default()

@@ -39,7 +39,7 @@ use crate::files::reports::Reports;
 use crate::files::term::AloneSince;
 use crate::files::write_lock::WriteLock;
 use crate::files::write_pattern::WritePattern;
-use crate::storage::verifiers::{OpenVerifiers, Verifiers};
+use crate::losses::{LossCursor, LossRecord};
 
 /// Maximum number of inodes that are remembered as reported "not open here". They have no name any
 /// more. At worst, a long-delayed request opens a forgotten one, and its reads return `ESTALE`
@@ -56,9 +56,6 @@ const WRITES_PER_PAUSE: u32 = 64;
 const KEPT_PER_RECALL: u32 = 128;
 /// Maximum number of pending confirmations. The minister repeats its query for the others.
 const CONFIRMATIONS_MAX: usize = 1 << 14;
-/// The counts of a file's losses begin with one that stands for those of earlier processes. It precedes each open, so
-/// only an open file that [inherits](FileHandle::inherit_loss) it reports it.
-const INHERITED: u64 = 1;
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -177,47 +174,26 @@ impl FileHandle {
         &self.opened.file
     }
 
-    /// Fails once if acknowledged writes of this client to the inode were lost since the file was
-    /// opened. Local file systems report a failed write-back in the same way.
-    pub(crate) fn check_losses(&self) -> Result<(), FsError> {
-        self.report_losses(&self.opened.losses_reported).inspect_err(|_| {
-            // The program knows now, and may write its data again.
-            let refusals = self.file().refusals.load(Ordering::Acquire);
-            self.opened.refusals_seen.fetch_max(refusals, Ordering::AcqRel);
-            self.file().note_told();
-        })
+    pub(crate) fn losses(&self) -> (&LossRecord, &LossCursor) {
+        (&self.opened.table.losses, &self.opened.cursor)
     }
 
-    /// As [`FileHandle::check_losses`], and also for earlier losses that no program was told of, as in Linux. So
-    /// `sync FILE` fails while the writer has not noticed.
-    pub(crate) fn check_losses_at_sync(&self) -> Result<(), FsError> {
-        self.check_losses()?;
-        let file = self.file();
-        if file.losses_told.load(Ordering::Acquire) >= file.losses() {
-            return Ok(());
-        }
-        file.note_told();
-        Err(file.cause_of_loss())
+    /// Reports a loss as `fsync` does, without syncing.
+    #[doc(hidden)]
+    pub fn check_losses_at_sync(&self) -> Result<(), FsError> {
+        let (record, cursor) = self.losses();
+        record.at_sync(self.inode(), cursor, !self.flags.write)
     }
 
-    /// As [`FileHandle::check_losses`], but it counts as telling nobody, so the next `fsync` or write fails too. A child
-    /// process closes inherited descriptors and ignores the result.
+    /// Reports a loss to a writer. As on NFS, a reader's `close` never fails.
     pub(crate) fn check_losses_at_close(&self) -> Result<(), FsError> {
-        let reported = self.opened.losses_reported.load(Ordering::Acquire);
-        self.opened.losses_at_close.fetch_max(reported, Ordering::AcqRel);
-        self.report_losses(&self.opened.losses_at_close)
+        let (record, cursor) = self.losses();
+        if self.flags.write { record.at_close(self.inode(), cursor) } else { Ok(()) }
     }
 
-    /// Fails once if the cluster has refused acknowledged writes. A program that went on would leave a gap in its file.
     pub(crate) fn check_losses_at_write(&self) -> Result<(), FsError> {
-        let (refusals, seen) =
-            (self.file().refusals.load(Ordering::Acquire), &self.opened.refusals_seen);
-        if !self.has_unreported_refusals() || seen.fetch_max(refusals, Ordering::AcqRel) >= refusals
-        {
-            return Ok(());
-        }
-        self.file().note_told();
-        Err(self.file().cause_of_loss())
+        let (record, cursor) = self.losses();
+        record.at_write(self.inode(), cursor)
     }
 
     /// Makes a write, unless earlier ones are refused before it goes on. It may have waited behind them in an outage.
@@ -230,36 +206,6 @@ impl FileHandle {
             write.as_mut().poll(context)
         })
         .await
-    }
-
-    /// Returns whether [`FileHandle::check_losses`] would fail.
-    pub(crate) fn has_unreported_losses(&self) -> bool {
-        self.opened.losses_reported.load(Ordering::Acquire) < self.file().losses()
-    }
-
-    /// Returns whether [`FileHandle::check_losses_at_write`] would fail.
-    pub(crate) fn has_unreported_refusals(&self) -> bool {
-        self.opened.refusals_seen.load(Ordering::Acquire)
-            < self.file().refusals.load(Ordering::Acquire)
-    }
-
-    /// Makes the next `fsync` and `close` of this open file fail, for a loss that an earlier process has not reported to it.
-    #[doc(hidden)]
-    pub fn inherit_loss(&self) {
-        self.opened.losses_reported.store(INHERITED - 1, Ordering::Release);
-    }
-
-    /// As [`FileHandle::inherit_loss`], for the next write.
-    pub(crate) fn inherit_refusal(&self) {
-        self.opened.refusals_seen.store(INHERITED - 1, Ordering::Release);
-    }
-
-    fn report_losses(&self, reported: &AtomicU64) -> Result<(), FsError> {
-        let losses = self.file().losses();
-        if reported.fetch_max(losses, Ordering::AcqRel) >= losses {
-            return Ok(());
-        }
-        Err(self.file().cause_of_loss())
     }
 }
 
@@ -283,19 +229,12 @@ pub(crate) struct OpenFile {
     pub pattern: Mutex<WritePattern>,
     /// When this client asks for read leases on regions.
     pub read_pacing: Mutex<ReadPacing>,
-    /// Where storage has unsynced changes of this client.
-    verifiers: Arc<Mutex<Verifiers>>,
+    /// How often the file has grown in chunks, and up to which of these a `close` has seen the size in the log.
+    pub growths: AtomicU64,
+    pub logged_growths: AtomicU64,
     /// Reports of the writes in progress.
     reports: Mutex<Weak<Reports>>,
     newest: Mutex<Option<Attributes>>,
-    /// How many times acknowledged writes were lost.
-    losses: AtomicU64,
-    /// How many of these losses some program was told of.
-    losses_told: AtomicU64,
-    /// How many of these losses are certain.
-    refusals: AtomicU64,
-    /// Why that happened last.
-    lost_by: Mutex<Option<FsError>>,
     /// Recent writes that storage had before they returned.
     recent: Mutex<Recent>,
     /// Whether the client had the file for itself when the newest of them began.
@@ -317,38 +256,6 @@ struct Recent {
 }
 
 impl OpenFile {
-    /// Records that acknowledged writes of this client are lost. Each open file reports it once.
-    pub fn writes_lost(&self, why: FsError) {
-        *self.lost_by.lock() = Some(why);
-        self.losses.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// As [`OpenFile::writes_lost`], for writes that the cluster has not taken. The next write of each open file fails too.
-    pub fn writes_refused(&self, why: FsError) {
-        self.writes_lost(why);
-        self.refusals.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Notes that a program knows of the losses so far, because its write or sync fails.
-    fn note_told(&self) {
-        self.losses_told.fetch_max(self.losses.load(Ordering::Acquire), Ordering::AcqRel);
-    }
-
-    /// Returns why writes were lost.
-    fn cause_of_loss(&self) -> FsError {
-        self.lost_by.lock().unwrap_or(FsError::Damaged)
-    }
-
-    /// Returns how many times acknowledged writes were lost.
-    fn losses(&self) -> u64 {
-        // Held until the loss is counted, so that concurrent calls see it too.
-        let mut verifiers = self.verifiers.lock();
-        if verifiers.take_loss() {
-            self.writes_lost(FsError::Damaged);
-        }
-        self.losses.load(Ordering::Acquire)
-    }
-
     /// Begins to write to storage. `alone`: the result of [`crate::sessions::Sessions::alone_since`].
     pub fn begins_write(&self, alone: Option<AloneSince>) {
         *self.began.lock() = alone;
@@ -421,6 +328,10 @@ impl OpenFile {
             known.ctime <= attributes.ctime && !moved_back
         });
         if newer {
+            let has_grown = newest.as_ref().is_some_and(|known| known.size < attributes.size);
+            if has_grown && attributes.layout.is_chunked() {
+                self.growths.fetch_add(1, Ordering::AcqRel);
+            }
             *newest = Some(attributes.clone());
         }
     }
@@ -431,6 +342,7 @@ impl OpenFile {
 pub(crate) struct OpenTable {
     inner: Mutex<Table>,
     confirmations: Notify,
+    pub losses: Arc<LossRecord>,
 }
 
 #[derive(Debug, Default)]
@@ -476,12 +388,7 @@ pub(crate) struct Home {
 pub(crate) struct Opened {
     table: Arc<OpenTable>,
     file: Arc<OpenFile>,
-    /// Number of losses that this open file has reported, or that happened before it was opened.
-    losses_reported: AtomicU64,
-    /// The same, with those that only `close` has reported.
-    losses_at_close: AtomicU64,
-    /// The same for [`OpenFile::writes_refused`].
-    refusals_seen: AtomicU64,
+    cursor: LossCursor,
     pub read_ahead: Arc<ReadAhead>,
     /// The inode was append-only at the open.
     pub is_append_only: bool,
@@ -512,13 +419,10 @@ impl OpenTable {
                 is_removed_here: AtomicBool::new(false),
                 pattern: Mutex::default(),
                 read_pacing: Mutex::default(),
-                verifiers: Arc::default(),
+                growths: AtomicU64::new(0),
+                logged_growths: AtomicU64::new(0),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
-                losses: AtomicU64::new(INHERITED),
-                losses_told: AtomicU64::new(INHERITED),
-                refusals: AtomicU64::new(INHERITED),
-                lost_by: Mutex::default(),
                 recent: Mutex::default(),
                 began: Mutex::default(),
             }),
@@ -531,15 +435,11 @@ impl OpenTable {
         inner.last_id += 1;
         let id = inner.last_id;
         metrics::gauge!("ministry_client_open_files").set(inner.open.len() as f64);
-        let losses_reported = AtomicU64::new(file.losses());
-        let (losses_at_close, read_ahead) = Default::default();
         Ok(Opened {
             table: Arc::clone(self),
-            refusals_seen: AtomicU64::new(file.refusals.load(Ordering::Acquire)),
             file,
-            losses_reported,
-            losses_at_close,
-            read_ahead,
+            cursor: self.losses.open(),
+            read_ahead: Arc::default(),
             is_append_only: false,
             shares_locks_since: AtomicU64::new(0),
             id,
@@ -713,12 +613,6 @@ impl OpenTable {
         if orphan {
             self.confirm_soon();
         }
-    }
-}
-
-impl OpenVerifiers for OpenTable {
-    fn verifiers(&self, inode: InodeId) -> Option<Arc<Mutex<Verifiers>>> {
-        Some(Arc::clone(&self.inner.lock().open.get(&inode)?.file.verifiers))
     }
 }
 

@@ -190,6 +190,7 @@ impl Opener<'_> {
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
         let opened = self.open_files.begin(attributes.inode)?;
+        self.open_files.losses.note_creation(attributes.inode);
         let handle = self.handle(opened, caller, flags);
         handle.file().learn(&attributes);
         handle.file().is_new.lock().get_or_insert(true);

@@ -64,9 +64,9 @@ impl Metadata {
         let _pauses = self.pause_kept_data(caller, &operation).await?;
         let inode = operation.routing_inode();
         let mut backoff = Backoff::new();
-        let (losses, mut asked) = (self.sessions.pending.losses.count(), BTreeSet::new());
+        let (losses, mut asked) = (self.sessions.losses.losses_of_names(), BTreeSet::new());
         let is_overtaken =
-            || follows_all(&operation) && self.sessions.pending.losses.count() != losses;
+            || follows_all(&operation) && self.sessions.losses.losses_of_names() != losses;
         let (mut ordered_in, flushed_in) = (None, self.flush_term(&operation));
         let _tenure = match operation.is_creation() || operation.may_span_ministries() {
             true => self.sessions.await_tenure(inode, FileKind::Directory).await,
@@ -84,12 +84,11 @@ impl Metadata {
             if follows_all(&operation) && ordered_in.replace(session.id) != Some(session.id) {
                 self.flush_others(&session, &operation).await?;
             }
-            if is_overtaken()
-                || (operation.may_add()
-                    && !unsent::creates_folder(&operation)
-                    && self.sessions.pending.losses.take_incomplete(inode))
-            {
+            if is_overtaken() {
                 return Err(FsError::Damaged);
+            }
+            if operation.may_add() && !unsent::creates_folder(&operation) {
+                self.sessions.losses.at_new_name(inode)?;
             }
             if let Some(other) = operation.second_inode()
                 && self.sessions.ministries.owner(other) != Some(session.ministry)
@@ -167,7 +166,7 @@ impl Metadata {
     async fn end_flush_change(&self, session: &Arc<Session>, id: RequestId) -> ChangeAttempt {
         // Only the end of the session keeps the request from being carried out later.
         self.sessions.lost(session);
-        let outcome = self.sessions.outcome(session, id).await;
+        let outcome = self.sessions.outcome(session.ministry, id).await;
         ChangeAttempt::Answered(outcome.ok().flatten().unwrap_or(Err(FsError::Damaged)))
     }
 
@@ -294,14 +293,14 @@ impl Metadata {
     /// Fails once if some were lost.
     pub async fn sync_directory(&self, directory: InodeId) -> Result<(), FsError> {
         if !self.sessions.writes_behind() {
-            return Ok(());
+            return self.sessions.losses.at_directory_sync(directory);
         }
         let session = self.sessions.session_of(directory, &mut Backoff::new()).await?;
         let sync = Operation::Settle { inode: directory, data_only: false };
         let (is_logged, others) =
             tokio::join!(session.journal.flush(), self.flush_others(&session, &sync));
-        let has_lost = self.sessions.pending.losses.take_loss();
-        if is_logged && !has_lost { others } else { Err(FsError::Damaged) }
+        self.sessions.losses.at_directory_sync(directory)?;
+        if is_logged { others } else { Err(FsError::Damaged) }
     }
 
     /// Makes attempts under one request id.
@@ -434,7 +433,7 @@ impl Metadata {
                             } else if is_harmless_twice(operation) {
                                 return ChangeAttempt::Lost;
                             }
-                            return match self.sessions.outcome(session, id).await {
+                            return match self.sessions.outcome(session.ministry, id).await {
                                 Ok(Some(result)) => ChangeAttempt::Answered(result),
                                 Ok(None) => ChangeAttempt::NotDone,
                                 Err(_) => ChangeAttempt::Lost,

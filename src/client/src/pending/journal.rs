@@ -21,39 +21,43 @@
 //!
 //! # Failure modes
 //!
-//! If this client dies, the changes that were not sent are lost, the newest ones first. If the minister
-//! rejects a change, it and all later ones go to [`super::unsent`]: open files report that once, and so does the next
-//! `fsync` of a directory.
+//! If this client dies, the changes that were not sent stay in its [spool](super::spool). Without one they are lost, the
+//! newest ones first. If the minister rejects a change, it and all later ones go to [`super::unsent`], and
+//! [`crate::losses`] tells the programs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Namespace, Overlay, Rehearsed};
 use ministry_transport::trace::{self, Stage};
+use ministry_types::government::ClusterMap;
 use ministry_types::inode_flags::FLAGS_XATTR;
 use ministry_types::kv::{KvError, Step};
 use ministry_types::leases::DIRSYNC_XATTR;
 use ministry_types::limits::INODE_BLOCK;
-use ministry_types::operations::{JournalStep, Operation, Outcome};
+use ministry_types::operations::{JournalStep, Operation, Outcome, Preconditions};
 use ministry_types::{
     Attributes, Caller, FileKind, FsError, InodeId, MinistryId, SessionId, Timestamp,
 };
 use ministry_wire::minister::OwnDirectory;
 use parking_lot::RwLock;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::cache::record_cache::RecordCache;
-pub(crate) use backlog::Entry;
-use backlog::{Backlog, STEPS_AT_ONCE};
+use crate::pending::spool::{Position, Record, Spool};
+use backlog::{Backlog, data_of};
+pub(crate) use backlog::{Entry, STEPS_AT_ONCE, fitting_steps};
 pub(crate) use existing::{Requested, Wanted};
 use numbers::Reservations;
 use pacing::Pacing;
 pub(crate) use pages::Page;
 use pages::PartialDirectories;
 pub(crate) use sending::Batch;
+pub(crate) use sequence::Sequence;
 use staging::Staging;
-pub(crate) use staging::Upload;
+pub(crate) use staging::{Upload, drop_data_if};
 
 mod backlog;
 mod existing;
@@ -65,6 +69,7 @@ mod pages;
 mod queries;
 mod removals;
 mod sending;
+mod sequence;
 mod staging;
 
 /// How long a change waits for others, so that they are sent together.
@@ -101,8 +106,11 @@ pub(crate) enum Here<T> {
 #[derive(Debug)]
 pub(crate) struct Journal {
     rules: Namespace,
+    ministry: MinistryId,
     session: SessionId,
     is_on: bool,
+    /// The spool, and the map that tells the era of each step.
+    spool: OnceLock<(Arc<Spool>, watch::Receiver<Arc<ClusterMap>>)>,
     inner: RwLock<Inner>,
     /// Signals the first change to send.
     due: Notify,
@@ -285,13 +293,20 @@ impl Journal {
         inner.begin_copy(&rules, session);
         Journal {
             rules,
+            ministry,
             session,
             is_on,
+            spool: OnceLock::new(),
             inner: RwLock::new(inner),
             due: Notify::new(),
             urgent: Notify::new(),
             progress: Notify::new(),
         }
+    }
+
+    /// Copies all steps to a spool. It must precede the first one.
+    pub fn use_spool(&self, spool: &Arc<Spool>, maps: watch::Receiver<Arc<ClusterMap>>) {
+        self.spool.get_or_init(|| (Arc::clone(spool), maps));
     }
 
     /// Returns whether the client wants own directories.
@@ -398,7 +413,7 @@ impl Journal {
             return Here::GiveBack(vec![*file]);
         }
         let is_truncating = inodes.iter().any(|inode| inner.is_truncating(*inode));
-        if is_truncating || inner.staging.delays(operation) {
+        if is_truncating || inner.staging.delays(operation, inner.ended) {
             self.urgent.notify_one();
             return Here::Wait;
         }
@@ -458,7 +473,7 @@ impl Journal {
         }
         let moved = inner.moved_by(&self.rules, operation);
         match self.rehearse(inner, caller, operation) {
-            // Too many truncations that storage has not confirmed: the minister sees when it has.
+            // The spool is full, or the file has too many truncations that storage has not confirmed.
             Ok(Err(FsError::Overloaded)) => Here::GiveBack(are_here),
             Ok(result) => {
                 let until = inner.until();
@@ -513,9 +528,17 @@ impl Journal {
             Err(error) => return Ok(Err(error)),
         };
         let changes = copy.into_batch().steps;
+        let Some(step) = step else {
+            inner.write(changes);
+            return Ok(Ok(outcome));
+        };
+        let offset = if let Outcome::Written { offset, .. } = outcome { offset } else { 0 };
+        let Some(entry) = self.enter(inner, step, preconditions, objects, offset) else {
+            metrics::counter!("ministry_client_spool_full_total").increment(1);
+            return Ok(Err(FsError::Overloaded));
+        };
         inner.write(changes);
-        let Some(step) = step else { return Ok(Ok(outcome)) };
-        if let Some(number) = step.number {
+        if let Some(number) = entry.step.number {
             inner.here.insert(number);
             if let Operation::CreateUnnamed { parent, .. } = operation {
                 inner.unnamed.insert(number, *parent);
@@ -524,16 +547,7 @@ impl Journal {
                 inner.directories.insert(number);
             }
         }
-        let data = match (operation, &outcome) {
-            (Operation::Put { data, .. }, _) => Some((0, data.clone())),
-            (
-                Operation::WriteInline { data, .. } | Operation::WriteStaged { data, .. },
-                Outcome::Written { offset, .. },
-            ) => Some((*offset, data.clone())),
-            _ => None,
-        };
-        let (origin, made) = (trace::current(), Instant::now());
-        inner.steps.push(Entry { step, preconditions, origin, made, objects, data });
+        inner.steps.push(entry);
         let after = self.rules.attributes(&inner.copy, inode)?;
         if let Some((before, after)) = before.zip(after).filter(|(of, _)| of.layout.is_chunked()) {
             if before.layout.truncate_sequence() < after.layout.truncate_sequence() {
@@ -551,6 +565,29 @@ impl Journal {
         }
         metrics::counter!("ministry_client_journal_steps_total").increment(1);
         Ok(Ok(outcome))
+    }
+
+    /// Returns the entry of the next step, which the spool has then. `None`: the spool is full.
+    fn enter(
+        &self,
+        inner: &Inner,
+        mut step: JournalStep,
+        mut preconditions: Preconditions,
+        objects: backlog::Objects,
+        offset: u64,
+    ) -> Option<Entry> {
+        let mut spooled = None;
+        if let Some((spool, maps)) = self.spool.get() {
+            let (ministry, session, era) = (self.ministry, self.session, maps.borrow().era);
+            let (index, level) = (inner.until(), inner.level.present);
+            let position = Position { era, ministry, session, index, level };
+            let record = Record { position, step, preconditions, objects, offset };
+            spooled = Some(spool.add(&record)?);
+            Record { step, preconditions, .. } = record;
+        }
+        let (origin, made) = (trace::current(), Instant::now());
+        let data = data_of(&step).map(|data| (offset, data));
+        Some(Entry { step, preconditions, origin, made, objects, data, spooled })
     }
 
     /// Returns whether an operation on another file need not wait for the changes here: it is an `fdatasync`, and they

@@ -7,7 +7,7 @@ pub(crate) mod accesses;
 pub(crate) mod allowances;
 mod change_times;
 pub mod journal;
-pub(crate) mod losses;
+pub mod spool;
 pub(crate) mod tenures;
 pub(crate) mod unlogged;
 pub(crate) mod unsent;
@@ -15,14 +15,14 @@ pub(crate) mod write_behind;
 pub(crate) mod write_rights;
 pub(crate) mod young_files;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ministry_transport::hold_points;
 use ministry_types::limits::BACKLOG_AGE_MAX;
 
 use self::change_times::ChangeTimes;
-use self::losses::JournalLosses;
+use self::spool::Spool;
 use self::unlogged::UnloggedWrites;
 use self::write_behind::WriteBehind;
 use self::young_files::YoungFiles;
@@ -34,7 +34,8 @@ pub(crate) struct Pending {
     pub behind: Arc<WriteBehind>,
     /// Writes that ministers have not logged yet.
     pub unlogged: UnloggedWrites,
-    pub losses: JournalLosses,
+    /// What keeps the steps of journals if the process dies. It is unset in a library program, which dies with its client.
+    pub spool: OnceLock<Option<Arc<Spool>>>,
     /// What is lost, until it is saved elsewhere.
     pub unsent: unsent::UnsentChanges,
     pub times: ChangeTimes,
@@ -50,12 +51,28 @@ impl Pending {
         Pending {
             behind,
             unlogged: UnloggedWrites::default(),
-            losses: JournalLosses::default(),
+            spool: OnceLock::new(),
             unsent: Default::default(),
             times: ChangeTimes::default(),
             young: YoungFiles::default(),
             accesses: Default::default(),
             allowances: Default::default(),
+        }
+    }
+
+    pub fn spool(&self) -> Option<&Arc<Spool>> {
+        self.spool.get()?.as_ref()
+    }
+
+    /// Returns whether `close` must send the journal, because this is a mount without a spool.
+    pub fn sends_at_close(&self) -> bool {
+        self.spool.get().is_some_and(Option::is_none)
+    }
+
+    /// Must precede a request that lets a ministry forget a session. See [`Spool::sync`].
+    pub async fn sync_spool(&self) {
+        if let Some(spool) = self.spool() {
+            spool.sync().await;
         }
     }
 }

@@ -184,6 +184,13 @@ impl UnloggedWrites {
         files.into_iter().collect()
     }
 
+    /// Returns whether a file has unlogged writes.
+    pub fn has(&self, inode: InodeId) -> bool {
+        let ministries = self.ministries.lock();
+        let mut writes = ministries.values().flat_map(|kept| kept.writes.values().rev());
+        writes.any(|write| write.operation.routing_inode() == inode)
+    }
+
     /// Returns the ministries for which writes to a file are kept, except for the one of this session.
     pub fn keeping(&self, inode: InodeId, except: SessionId) -> Vec<MinistryId> {
         let ministries = self.ministries.lock();

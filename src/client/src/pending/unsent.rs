@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::journal::Entry;
+use super::spool::Spooled;
 
 /// The name of a user's folder is this and the user's id.
 pub(crate) const FOLDER_PREFIX: &str = ".ministry-unsent-";
@@ -48,6 +49,8 @@ pub(crate) struct Unsent {
     /// `None`: it has only written its parts.
     pub operation: Option<Operation>,
     pub parts: Vec<Part>,
+    /// Its copy in the spool, which stays until it is saved.
+    pub spooled: Option<Spooled>,
 }
 
 fn local_user(ids: &IdMap, of: &Caller) -> (u32, u32) {
@@ -56,15 +59,18 @@ fn local_user(ids: &IdMap, of: &Caller) -> (u32, u32) {
 
 impl Unsent {
     pub fn of_data(caller: &Caller, inode: InodeId, time: Timestamp, parts: Vec<Part>) -> Unsent {
-        Unsent { user: (caller.uid, caller.gid), time, object: Some(inode), operation: None, parts }
+        let (user, object) = ((caller.uid, caller.gid), Some(inode));
+        Unsent { user, time, object, operation: None, parts, spooled: None }
     }
 
-    pub fn of_step(ids: &IdMap, Entry { step, objects, data, .. }: Entry) -> Unsent {
+    pub fn of_step(ids: &IdMap, Entry { step, objects, data, spooled, .. }: Entry) -> Unsent {
+        spooled.iter().for_each(Spooled::refuse);
         Unsent {
             user: local_user(ids, &step.caller),
             time: step.time,
             object: step.number.or(objects[0]),
             operation: Some(step.operation),
+            spooled,
             parts: Vec::from_iter(data),
         }
     }
@@ -83,6 +89,7 @@ impl Unsent {
             time: write.stamp.map(|stamp| stamp.time).unwrap_or_default(),
             object: Some(write.operation.routing_inode()),
             operation: Some(write.operation),
+            spooled: None,
             parts: Vec::from_iter(data),
         }
     }
@@ -153,8 +160,10 @@ impl UnsentChanges {
     /// Begins or ends to keep changes.
     pub fn switch(&self, is_on: bool) {
         self.is_on.store(is_on, Ordering::Relaxed);
-        self.queue.send_replace(Queue::default());
-        *self.stored.lock() = Stored::default();
+        if !is_on {
+            self.queue.send_replace(Queue::default());
+            *self.stored.lock() = Stored::default();
+        }
     }
 
     /// Remembers data that goes to storage.

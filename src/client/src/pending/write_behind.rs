@@ -367,6 +367,17 @@ impl WriteBehind {
         shard.files.get(&inode).filter(|file| file.written < file.newest).map(|file| file.size)
     }
 
+    /// Returns whether a file has this size with its kept data. `alone`: as for [`WriteBehind::keep_at`].
+    pub fn ends_at(
+        &self,
+        inode: InodeId,
+        size: u64,
+        alone: impl Fn() -> Option<AloneSince>,
+    ) -> bool {
+        let shard = self.shard(inode);
+        shard.files.get(&inode).is_some_and(|file| file.size == size && alone() == Some(file.alone))
+    }
+
     /// Returns whether there is data of a file that storage does not have.
     pub fn has(&self, inode: InodeId) -> bool {
         self.is_on

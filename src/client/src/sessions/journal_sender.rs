@@ -16,10 +16,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Sessions;
 use super::session::Session;
+use crate::cluster::progress::Progress;
 use crate::cluster::retry::{Attempt, Backoff, Refused};
 use crate::cluster::routing::Ministries;
-use crate::pending::journal::{Batch, Journal, Upload};
-use crate::sessions::slots::TakenSlot;
+use crate::losses::LossRecord;
+use crate::pending::journal::{Batch, Journal, Sequence, Upload};
+use crate::sessions::slots::JOURNAL_SLOT;
+use crate::storage::data_path::DataFailure;
 use crate::storage::file_data::{FileData, Place};
 
 /// How long the journal waits for storage. Longer than a failover there, and short enough for a recall: two such
@@ -37,6 +40,7 @@ pub(super) struct JournalSender {
     pub journal: Arc<Journal>,
     pub ministries: Arc<Ministries>,
     pub data: Arc<dyn FileData>,
+    pub losses: Arc<LossRecord>,
 }
 
 impl Drop for JournalSender {
@@ -47,14 +51,11 @@ impl Drop for JournalSender {
 
 impl JournalSender {
     pub async fn run(self) {
-        let session = self.session.upgrade().filter(|_| self.journal.is_on());
-        let Some(slots) = session.map(|here| Arc::clone(&here.slots)) else { return };
-        // For the whole session: other changes can wait for the journal, and hold all other slots.
-        let mut slot = slots.take().await;
-        loop {
+        let mut sequence = Sequence::default();
+        while self.journal.is_on() {
             self.journal.due().await;
             hold_points::pass("journal").await;
-            if self.send(&mut slot).await.is_none() || self.upload().await.is_none() {
+            if self.send(&mut sequence).await.is_none() || self.upload().await.is_none() {
                 return;
             }
             if let Some((sessions, here)) = self.suspended() {
@@ -71,18 +72,18 @@ impl JournalSender {
     }
 
     /// Sends the next steps. `None`: the session has ended.
-    async fn send(&self, slot: &mut TakenSlot) -> Option<()> {
+    async fn send(&self, sequence: &mut Sequence) -> Option<()> {
         let JournalSender { journal, ministries, .. } = self;
         let here = self.session.upgrade()?;
-        let Batch { steps, announcements, level } = journal.next_batch();
+        let Batch { steps, announcements, first, level } = journal.next_batch();
         if steps.is_empty() {
             journal.nothing_to_send(&here.cache);
             return Some(());
         }
         let origin = journal.origin(steps.len() - announcements);
-        slot.next_change();
+        *sequence = sequence.next(first, announcements);
         let ministry = here.ministry;
-        let id = RequestId { session: here.id, slot: slot.number(), sequence: slot.sequence() };
+        let id = RequestId { session: here.id, slot: JOURNAL_SLOT, sequence: sequence.0 };
         // The session must be able to end during the request.
         drop(here);
         let (mut backoff, mut was_ordinary) = (Backoff::new(), false);
@@ -122,6 +123,7 @@ impl JournalSender {
                     if let Refused::Denied(error) = refused {
                         sessions
                             .lose_journal(&here, &format!("the grant forbids a change: {error}"));
+                        sessions.pending.sync_spool().await;
                         return Some(());
                     }
                     if let Refused::ReclaimFirst(reign) = refused {
@@ -142,6 +144,8 @@ impl JournalSender {
             sessions.lost(&here);
         } else if let Some(error) = reply.error {
             sessions.lose_journal(&here, &format!("the minister rejects a change: {error}"));
+            // After the next request, a replay would take these steps for logged ones unless they are marked.
+            sessions.pending.sync_spool().await;
         }
         Some(())
     }
@@ -155,7 +159,8 @@ impl JournalSender {
         }
         let (sender, mut results) = mpsc::channel(count);
         // A write that is dropped would close a connection that other calls use. Ends by itself.
-        tokio::spawn(write_all(Arc::clone(&self.data), uploads, until, sender));
+        let uploader = Uploader { data: Arc::clone(&self.data), losses: Arc::clone(&self.losses) };
+        tokio::spawn(uploader.write_all(uploads, until, sender));
         let mut stored = Vec::new();
         while let Ok(Some(upload)) = timeout_at(until, results.recv()).await {
             stored.push(upload);
@@ -172,24 +177,43 @@ impl JournalSender {
     }
 }
 
-/// Writes files to storage, and sends back those that it has. Begins no write after `until`.
-async fn write_all(
+/// Writes the content of staged files to storage.
+struct Uploader {
     data: Arc<dyn FileData>,
-    uploads: Vec<Upload>,
-    until: Instant,
-    stored: mpsc::Sender<Upload>,
-) {
-    let write = async |upload: Upload| {
-        if Instant::now() >= until {
-            return;
+    losses: Arc<LossRecord>,
+}
+
+impl Uploader {
+    /// Writes files, and sends back those that storage has. Begins no write after `until`.
+    async fn write_all(self, uploads: Vec<Upload>, until: Instant, stored: mpsc::Sender<Upload>) {
+        let write = async |upload: Upload| {
+            if Instant::now() >= until {
+                return;
+            }
+            let inode = upload.inode;
+            match self.write(&upload, until + LATE_MAX).await {
+                // The receiver is gone if it is too late.
+                Ok(()) => drop(stored.try_send(upload)),
+                Err(failure) => tracing::info!(%inode, %failure, "a staged file is not at storage"),
+            }
+        };
+        stream::iter(uploads).for_each_concurrent(UPLOADS_AT_ONCE, write).await;
+    }
+
+    async fn write(&self, upload: &Upload, deadline: Instant) -> Result<(), DataFailure> {
+        let (inode, content) = (upload.inode, upload.data.clone());
+        let place =
+            Place { inode, chunk_bytes: CHUNK_BYTES, truncates: vec![upload.mark], deadline };
+        if !upload.needs_sync {
+            self.data.write(&place, 0, content).await?;
+            // The file is usually closed by now.
+            self.data.as_path().inspect(|path| path.sync_soon(inode));
+        } else if !self.data.write_and_sync(&place, 0, content).await? {
+            self.data.sync(&place, 0..1, &Progress::default()).await?;
+            if self.losses.is_untold(inode) {
+                return Err(DataFailure::Damaged("its sync has come too late".to_owned()));
+            }
         }
-        let (inode, truncates, deadline) = (upload.inode, vec![upload.mark], until + LATE_MAX);
-        let place = Place { inode, chunk_bytes: CHUNK_BYTES, truncates, deadline };
-        match data.write(&place, 0, upload.data.clone()).await {
-            // The receiver is gone if it is too late.
-            Ok(_) => drop(stored.try_send(upload)),
-            Err(failure) => tracing::info!(%inode, %failure, "a staged file is not at storage"),
-        }
-    };
-    stream::iter(uploads).for_each_concurrent(UPLOADS_AT_ONCE, write).await;
+        Ok(())
+    }
 }

@@ -22,6 +22,7 @@ mod outdated_cluster;
 mod read_renewals;
 mod recalls;
 mod reclaim;
+pub(crate) mod replay;
 mod rotation;
 pub(crate) mod session;
 pub(crate) mod slots;
@@ -55,6 +56,7 @@ use crate::cluster::routing::Ministries;
 use crate::cluster::session_lease::{LeaseClock, SessionLeases};
 use crate::files::FileTables;
 use crate::files::open_files::OpenTable;
+use crate::losses::{Loss, LossRecord};
 use crate::pending::Pending;
 use crate::pending::journal::Entry;
 use crate::pending::unsent::Unsent;
@@ -72,11 +74,13 @@ pub(crate) struct Sessions {
     predecessors: succession::Predecessors,
     caching: Caching,
     /// Receives the content of staged files.
-    data: Arc<dyn FileData>,
+    pub data: Arc<dyn FileData>,
     pub ministries: Arc<Ministries>,
     pub data_cache: Arc<DataCache>,
     pub files: FileTables,
     pub pending: Pending,
+    pub losses: Arc<LossRecord>,
+    pub replays: replay::Replays,
 }
 
 impl Sessions {
@@ -100,6 +104,8 @@ impl Sessions {
             data,
             ministries,
             data_cache: Arc::default(),
+            losses: Arc::clone(&files.open.losses),
+            replays: Default::default(),
             files,
             pending: Pending::new(caching),
         })
@@ -233,31 +239,23 @@ impl Sessions {
         self.pending.unsent.add(writes.into_iter().map(|write| Unsent::of_write(&ids, write)));
         for inode in files {
             tracing::error!(%ministry, %inode, "writes are lost: {cause}, while this client was out of contact");
-            self.pending.losses.lose_unlogged(inode);
-            if let Some(file) = self.files.open.find(inode) {
-                file.writes_refused(FsError::Damaged);
-            }
+            self.losses.record(Loss::Data(inode, FsError::Damaged));
         }
     }
 
     /// Drops the changes of a journal that the minister has not logged, and reports them as lost.
     fn lose_journal(&self, session: &Session, reason: &str) {
-        // Nothing was written to these files.
-        let names = session.journal.names();
         let (ids, unsent) = (self.ministries.grant().ids, &self.pending.unsent);
-        let save = |steps: Vec<Entry>| {
-            unsent.add(steps.into_iter().map(|step| Unsent::of_step(&ids, step)))
+        let report = |steps: Vec<Entry>| {
+            let losses = steps.iter().flat_map(|entry| Entry::losses(&entry.step, entry.objects));
+            losses.for_each(|loss| self.losses.record(loss));
+            unsent.add(steps.into_iter().map(|step| Unsent::of_step(&ids, step)));
         };
-        let lost = self.pending.losses.lose(&session.journal, &session.cache, save);
-        let Some((count, mut inodes)) = lost else { return };
+        let (count @ 1.., inodes) = session.journal.lose(&session.cache, report) else { return };
         metrics::counter!("ministry_client_journal_lost_total").increment(count as u64);
         tracing::error!(ministry = %session.ministry, count, reason,
             "the last changes in own directories of this client are lost");
         self.files.open.restored(&inodes);
-        inodes.retain(|inode| names.binary_search(inode).is_err());
-        for file in inodes.into_iter().filter_map(|inode| self.files.open.find(inode)) {
-            file.writes_refused(FsError::Damaged);
-        }
     }
 
     /// Returns whether this client makes changes that it sends later.
@@ -268,6 +266,7 @@ impl Sessions {
     /// Waits until all writes of this client are logged, at most [`OPERATION_TIMEOUT`].
     pub async fn settle_all(self: &Arc<Sessions>) {
         let settle = async {
+            self.replays.until_done().await;
             for session in self.all() {
                 session.journal.flush().await;
             }
@@ -292,7 +291,13 @@ impl Sessions {
     /// Closes all sessions, so that no server waits for this client.
     pub async fn close_all(&self) {
         self.closed.cancel();
-        let sessions = std::mem::take(&mut *self.table.lock());
+        self.replays.abort();
+        let mut sessions = std::mem::take(&mut *self.table.lock());
+        if self.pending.spool().is_some() {
+            // These expire instead, so that the next mount can send the rest.
+            sessions.retain(|_, session| !session.journal.has_unsent());
+        }
+        self.pending.sync_spool().await;
         let closing = sessions.into_values().map(|session| async move {
             let (ministry, id) = (session.ministry, session.id);
             self.files.locks.session_ended(id);
@@ -331,13 +336,12 @@ impl Sessions {
         let mut table = self.table.lock();
         let session = table.entry(ministry).or_insert_with(|| {
             let id = self.ministries.draw_session_id();
-            Arc::new(Session::new(
-                ministry,
-                id,
-                self.caching,
-                Arc::clone(&self.data_cache),
-                self.leases.clock(),
-            ))
+            let (data_cache, clock) = (Arc::clone(&self.data_cache), self.leases.clock());
+            let session = Session::new(ministry, id, self.caching, data_cache, clock);
+            if let Some(spool) = self.pending.spool() {
+                session.journal.use_spool(spool, self.ministries.maps.watch());
+            }
+            Arc::new(session)
         });
         Arc::clone(session)
     }
@@ -348,6 +352,9 @@ impl Sessions {
         backoff: &mut Backoff,
     ) -> Result<[AbortOnDropHandle<()>; 4], Refused> {
         let (ministry, id) = (session.ministry, session.id);
+        if !self.replays.are_done() {
+            Box::pin(self.await_replays(ministry)).await;
+        }
         if !self.find(ministry).is_some_and(|present| Arc::ptr_eq(&present, session)) {
             // It has ended while this caller waited for another one that was opening it.
             return Err(Refused::UnknownSession);
@@ -399,6 +406,7 @@ impl Sessions {
                         journal: Arc::clone(&session.journal),
                         ministries: Arc::clone(&self.ministries),
                         data: Arc::clone(&self.data),
+                        losses: Arc::clone(&self.losses),
                     };
                     let (recalls, journal) = (tokio::spawn(recalls), tokio::spawn(journal.run()));
                     let renewals = tokio::spawn(read_renewals::renew_read_lease(

@@ -75,7 +75,7 @@ impl Session {
         Session {
             ministry,
             id,
-            slots: Slots::new(),
+            slots: Slots::new(caching == Caching::Full),
             batcher: Batcher::default(),
             read_lease: Arc::new(ReadLease::new(clock)),
             cache: RecordCache::new(ministry, caching != Caching::None, data_cache),

@@ -22,6 +22,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 /// Slots that changes which can wait for a transaction leave free.
 const SLOTS_FOR_RECALLS: usize = 8;
 
+/// The slot of the journal. Other changes can wait for the journal, and hold all other slots. A later process looks here for
+/// the progress of the journal, so the number never changes.
+pub(crate) const JOURNAL_SLOT: u32 = 63;
+const _: () = assert!(JOURNAL_SLOT + 1 == SLOTS_PER_SESSION);
+
 /// The slots of one session.
 #[derive(Debug)]
 pub(crate) struct Slots {
@@ -48,12 +53,14 @@ pub(crate) struct TakenSlot {
 }
 
 impl Slots {
-    pub fn new() -> Arc<Slots> {
+    /// With a journal, [`JOURNAL_SLOT`] is always in use.
+    pub fn new(has_journal: bool) -> Arc<Slots> {
+        let count = if has_journal { JOURNAL_SLOT } else { SLOTS_PER_SESSION };
         let slot = |number| Slot { number, last_sequence: 0 };
         Arc::new(Slots {
             // The lowest number on top, so that a mostly idle client uses few slots.
-            free: Mutex::new((0..SLOTS_PER_SESSION).rev().map(slot).collect()),
-            permits: Arc::new(Semaphore::new(SLOTS_PER_SESSION as usize)),
+            free: Mutex::new((0..count).rev().map(slot).collect()),
+            permits: Arc::new(Semaphore::new(count as usize)),
             questions: Semaphore::new(QUESTIONS_PER_SESSION),
             lock_requests: Semaphore::new(SLOTS_PER_SESSION as usize / 2),
             transactions: Semaphore::new(SLOTS_PER_SESSION as usize - SLOTS_FOR_RECALLS),
@@ -99,11 +106,6 @@ impl TakenSlot {
         self.slot.number
     }
 
-    /// Begins the next change in the same slot, after the outcome of the last one is known.
-    pub fn next_change(&mut self) {
-        self.slot.last_sequence += 1;
-    }
-
     /// Returns the number of the change within the slot.
     pub fn sequence(&self) -> u64 {
         self.slot.last_sequence
@@ -125,7 +127,7 @@ mod tests {
 
     #[test]
     fn changes_that_wait_for_a_transaction_leave_slots_for_writes() {
-        let (slots, inode) = (Slots::new(), InodeId(7));
+        let (slots, inode) = (Slots::new(false), InodeId(7));
         let begin = |change: &Operation| {
             slots.admit(change).now_or_never().zip(slots.take().now_or_never())
         };
@@ -139,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_slot_never_uses_a_sequence_twice_and_is_never_shared() {
-        let slots = Slots::new();
+        let slots = Slots::new(false);
         let mut taken = Vec::new();
         for _ in 0..SLOTS_PER_SESSION {
             taken.push(slots.take().await);

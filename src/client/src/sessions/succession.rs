@@ -135,6 +135,7 @@ impl Sessions {
         else {
             return Ok(());
         };
+        self.pending.sync_spool().await;
         let files = loop {
             let (locked, map) =
                 (self.files.locks.suspended_files(ministry), ministries.maps.newest());
@@ -172,13 +173,12 @@ impl Sessions {
     }
 
     /// Asks for the result of a change whose session has ended. `None`: it was not made. Fails if that is not known.
-    pub fn outcome<'a>(
-        &'a self,
-        session: &'a Session,
+    pub fn outcome(
+        &self,
+        ministry: MinistryId,
         id: RequestId,
-    ) -> BoxFuture<'a, Result<Option<ChangeResult>, Refused>> {
-        let (ministry, ministries, mut backoff) =
-            (session.ministry, &self.ministries, Backoff::new());
+    ) -> BoxFuture<'_, Result<Option<ChangeResult>, Refused>> {
+        let (ministries, mut backoff) = (&self.ministries, Backoff::new());
         Box::pin(async move {
             loop {
                 let attempt = ministries.attempt(ministry, |client, context| async move {

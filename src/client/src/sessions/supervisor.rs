@@ -17,7 +17,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use ministry_types::limits::{
     KEEP_ALIVE_INTERVAL, OPERATION_TIMEOUT, SESSION_IDLE_TIMEOUT, SESSION_TIMEOUT,
 };
@@ -191,8 +191,12 @@ impl Supervisor {
         while self.due().contains(&Job::Close(id, reason)) {
             if let Some(ministry) = self.remove_if_idle(id, reason) {
                 let closing = send_close(Arc::clone(&sessions.ministries), ministry, id);
+                let spool = sessions.pending.spool().cloned();
                 // After this time, the session has expired.
-                tokio::spawn(timeout(SESSION_TIMEOUT, closing));
+                tokio::spawn(timeout(SESSION_TIMEOUT, async move {
+                    OptionFuture::from(spool.as_ref().map(|spool| spool.sync())).await;
+                    closing.await;
+                }));
                 return;
             }
             sleep(RETRY_AFTER).await;

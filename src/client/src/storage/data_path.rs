@@ -16,6 +16,8 @@
 //!
 //! A [`DataFailure`]. After a failed write, any of its pieces may be on storage.
 
+mod syncs;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,25 +28,18 @@ use futures::{StreamExt, TryStreamExt, stream};
 pub use ministry_transport::data_stream::router::DataFailure;
 use ministry_transport::data_stream::router::{DataAnswer, DataQuestion, DataRouter};
 use ministry_types::limits::{BLOCK_BYTES, CHUNK_BYTES, DATA_FRAME_BYTES_MAX};
-use ministry_types::{
-    ChunkNumber, Epoch, GroupRange, InodeId, ObjectId, ShardId, SpaceChange, TruncateMark,
-};
-use ministry_wire::data::{
-    ALL_FILES, CopySource, DataAction, DataOutcome, Extent, SnapshotAction, checksums,
-};
+use ministry_types::{ChunkNumber, InodeId, ObjectId, ShardId, SpaceChange, TruncateMark};
+use ministry_wire::data::{CopySource, DataAction, DataOutcome, Extent, SnapshotAction, checksums};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::cluster::pauses;
-use crate::cluster::progress::Progress;
-use crate::storage::unsynced::{Scope, UnsyncedObjects};
-use crate::storage::verifiers::OpenVerifiers;
+use crate::losses::LossRecord;
+use crate::storage::unsynced::UnsyncedObjects;
 
 /// Maximum number of concurrent pieces of a call: enough to keep a network and some disks busy.
 const PIECES_AT_ONCE: usize = 16;
-
-/// Maximum number of concurrent requests of a sync of everything. Those for a whole disk share their work.
-const SYNCS_AT_ONCE: usize = 64;
 
 /// Size of one piece of a write. Smaller than a frame, so that the master can send one piece to the
 /// slaves while it receives the next.
@@ -54,8 +49,11 @@ pub(crate) const WRITE_PIECE_BYTES: u64 = 256 << 10;
 #[derive(Debug, Clone)]
 pub struct DataPath {
     router: DataRouter,
-    open_files: Option<Arc<dyn OpenVerifiers>>,
+    /// Learns of syncs that come too late.
+    losses: Arc<LossRecord>,
     unsynced: Arc<Mutex<UnsyncedObjects>>,
+    /// Signals changes that are to be synced in the background.
+    has_due: Arc<Notify>,
     /// Set if it reads a snapshot: see [`SnapshotAction::Read`].
     shadow_slots: Option<u16>,
 }
@@ -117,7 +115,8 @@ fn check(offset: u64, length: u64, chunk_bytes: u64) -> Result<(), DataFailure> 
 impl DataPath {
     /// Creates a data path that finds storage nodes with this router.
     pub fn new(router: DataRouter) -> DataPath {
-        DataPath { router, open_files: None, unsynced: Arc::default(), shadow_slots: None }
+        let (losses, unsynced, has_due) = Default::default();
+        DataPath { router, losses, unsynced, has_due, shadow_slots: None }
     }
 
     /// As [`DataPath::new`]. It reads and searches a file as it was under the marks of each call.
@@ -125,12 +124,14 @@ impl DataPath {
         DataPath { shadow_slots: Some(slots), ..DataPath::new(router) }
     }
 
-    /// As [`DataPath::new`]. These files are told if a sync comes too late for their changes.
-    pub(crate) fn for_open_files(
-        router: DataRouter,
-        open_files: Arc<dyn OpenVerifiers>,
-    ) -> DataPath {
-        DataPath { open_files: Some(open_files), ..DataPath::new(router) }
+    /// As [`DataPath::new`]. It records the changes for which a sync comes too late.
+    pub(crate) fn reporting_to(router: DataRouter, losses: Arc<LossRecord>) -> DataPath {
+        DataPath { losses, ..DataPath::new(router) }
+    }
+
+    /// Returns whether storage may have unsynced changes of a file from this client.
+    pub(crate) fn has_unsynced(&self, inode: InodeId) -> bool {
+        self.unsynced.lock().has(inode)
     }
 
     /// Writes data. Returns the allocated bytes of each chunk that was written to.
@@ -368,107 +369,6 @@ impl DataPath {
             .await
     }
 
-    /// Makes everything that was written to these chunks durable at every in-sync member. Extends
-    /// the deadline with `progress` while the members report that their disks are working.
-    pub async fn sync(
-        &self,
-        inode: InodeId,
-        chunks: Range<ChunkNumber>,
-        truncates: &[TruncateMark],
-        deadline: Instant,
-        progress: &Progress,
-    ) -> Result<(), DataFailure> {
-        let Some(first) = chunks.clone().next() else { return Ok(()) };
-        self.router.shard_of(inode, first, deadline).await?;
-        let sync = |object| self.sync_object(object, truncates, deadline, progress);
-        stream::iter(self.router.objects_of(inode, chunks))
-            .map(sync)
-            .buffer_unordered(PIECES_AT_ONCE)
-            .try_collect()
-            .await
-    }
-
-    /// As [`DataPath::sync`], for all acknowledged changes of this client. Fails once if some may be lost.
-    pub async fn sync_all(
-        &self,
-        deadline: Instant,
-        progress: &Progress,
-    ) -> Result<(), DataFailure> {
-        let sync = |scope| async move {
-            let synced = match scope {
-                Scope::Object(object) => {
-                    match self.sync_object(object, &[], deadline, progress).await {
-                        // The file was written before its permissions changed.
-                        Err(DataFailure::Denied(_)) => {
-                            self.sync_group(self.router.range_of(object), scope, deadline, progress)
-                                .await
-                        }
-                        other => other,
-                    }
-                }
-                Scope::Group(range) => self.sync_group(range, scope, deadline, progress).await,
-            };
-            match synced {
-                Err(DataFailure::Purged) => self.unsynced.lock().forget(scope),
-                other => other?,
-            }
-            progress.note();
-            Ok::<(), DataFailure>(())
-        };
-        let objects = self.unsynced.lock().all();
-        all(objects.into_iter().map(sync), SYNCS_AT_ONCE, drop).await?;
-        match self.unsynced.lock().take_loss() {
-            true => Err(DataFailure::Damaged("all replicas have failed before a sync".to_owned())),
-            false => Ok(()),
-        }
-    }
-
-    async fn sync_object(
-        &self,
-        object: ObjectId,
-        truncates: &[TruncateMark],
-        deadline: Instant,
-        progress: &Progress,
-    ) -> Result<(), DataFailure> {
-        // A request with a ticket covers no more than the first one.
-        let (ObjectId { inode, shard }, covered) = (object, self.unsynced.lock().changes());
-        let ask = |action, until| async move {
-            let question = DataQuestion { shard, inode, truncates: truncates.to_vec(), action };
-            self.send_covering(&question, &Bytes::new(), covered, until).await.map(Some)
-        };
-        until_synced(ask, deadline, progress).await.map(drop)
-    }
-
-    /// Syncs all objects of a group, or of the groups into which it has split. Records that for `scope`.
-    async fn sync_group(
-        &self,
-        whole: GroupRange,
-        scope: Scope,
-        deadline: Instant,
-        progress: &Progress,
-    ) -> Result<(), DataFailure> {
-        let covered = self.unsynced.lock().changes();
-        let (mut ranges, mut verifier) = (vec![whole], Epoch::default());
-        while let Some(range) = ranges.pop() {
-            let ask = |action, until| async move {
-                let question = DataQuestion {
-                    shard: range.shard,
-                    inode: ALL_FILES,
-                    truncates: Vec::new(),
-                    action,
-                };
-                self.router.ask_group(range, &question, &Bytes::new(), until).await
-            };
-            match until_synced(ask, deadline, progress).await? {
-                Some(of_range) => verifier = verifier.max(of_range),
-                None => ranges.extend(range.halves().expect("it has split")),
-            }
-            progress.note();
-        }
-        self.unsynced.lock().synced(scope, verifier, covered);
-        Ok(())
-    }
-
     /// Sums [`SnapshotAction::Measure`] over the objects of a file with so many chunks.
     pub(crate) async fn measure(
         &self,
@@ -576,11 +476,6 @@ impl DataPath {
         changes: u64,
         deadline: Instant,
     ) -> Result<DataAnswer, DataFailure> {
-        let DataQuestion { shard, inode, ref action, .. } = *question;
-        let is_relevant = action.is_change() || matches!(action, DataAction::Sync { .. });
-        let files = self.open_files.as_ref().filter(|_| is_relevant);
-        let file = files.and_then(|files| files.verifiers(inode));
-        let covered = file.as_ref().map_or(0, |file| file.lock().changes());
         let answer = loop {
             let until = pauses::extended(deadline);
             match self.router.ask(question, payload, until).await {
@@ -588,49 +483,8 @@ impl DataPath {
                 answer => break answer?,
             }
         };
-        let DataAnswer { ref outcome, verifier, range, .. } = answer;
-        let object = question.object();
-        match outcome {
-            DataOutcome::Written { .. } => self.unsynced.lock().changed(object, range, verifier),
-            DataOutcome::Synced | DataOutcome::Done if is_relevant => {
-                self.unsynced.lock().synced(Scope::Object(object), verifier, changes)
-            }
-            _ => {}
-        }
-        match (file, outcome) {
-            (Some(file), DataOutcome::Written { .. }) => file.lock().changed(shard, verifier),
-            (Some(file), DataOutcome::Synced | DataOutcome::Done)
-                if !file.lock().synced(shard, verifier, covered) =>
-            {
-                tracing::error!(%inode, %shard, "unsynced data may be lost: all its replicas have failed");
-            }
-            _ => {}
-        }
+        self.note_answer(question, &answer, changes);
         Ok(answer)
-    }
-}
-
-/// Repeats a sync with its ticket until it is done. Returns the write verifier, or `None` if `ask` does.
-async fn until_synced<F: Future<Output = Result<Option<DataAnswer>, DataFailure>>>(
-    ask: impl Fn(DataAction, Instant) -> F,
-    deadline: Instant,
-    progress: &Progress,
-) -> Result<Option<Epoch>, DataFailure> {
-    let (mut ticket, mut stalled) = (None, None);
-    loop {
-        let answer = ask(DataAction::Sync { ticket }, progress.extended(deadline)).await;
-        let answer = answer.map_err(|failure| failure.because_of(stalled.take()))?;
-        let Some(DataAnswer { outcome, verifier, .. }) = answer else { return Ok(None) };
-        match outcome {
-            DataOutcome::Done => return Ok(Some(verifier)),
-            DataOutcome::Syncing { ticket: given, stalled: why } => {
-                (ticket, stalled) = (Some(given), why);
-                if stalled.is_none() {
-                    progress.note();
-                }
-            }
-            other => return Err(unexpected(&other)),
-        }
     }
 }
 

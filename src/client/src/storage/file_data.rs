@@ -98,7 +98,7 @@ pub trait FileData: Send + Sync + 'static {
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<(), DataFailure>>;
 
-    /// Makes all acknowledged changes of this client durable. Fails once if some may be lost.
+    /// Makes all acknowledged changes of this client durable.
     fn sync_all<'a>(
         &'a self,
         _deadline: Instant,
@@ -106,6 +106,12 @@ pub trait FileData: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), DataFailure>> {
         async { Err(DataFailure::Invalid("this data path cannot sync all files".to_owned())) }
             .boxed()
+    }
+
+    /// Returns the production data path, if this is one. Only that knows what is unsynced, and syncs in the background.
+    #[doc(hidden)]
+    fn as_path(&self) -> Option<&DataPath> {
+        None
     }
 
     /// Changes the space of a range. Returns as `write`.
@@ -203,7 +209,11 @@ impl FileData for DataPath {
         deadline: Instant,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<(), DataFailure>> {
-        DataPath::sync_all(self, deadline, progress).boxed()
+        self.sync_all_quietly(deadline, progress).boxed()
+    }
+
+    fn as_path(&self) -> Option<&DataPath> {
+        Some(self)
     }
 
     fn space<'a>(

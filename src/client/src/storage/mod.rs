@@ -3,4 +3,3 @@
 pub mod data_path;
 pub mod file_data;
 mod unsynced;
-pub(crate) mod verifiers;

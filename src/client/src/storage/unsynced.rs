@@ -1,38 +1,66 @@
-//! Remembers where storage has unsynced changes of this client, also of closed files, for a sync of everything.
+//! Remembers where storage has unsynced changes of this client, and detects that it may have lost them.
+//!
+//! Unsynced data is lost if all in-sync members of a placement group lose power. The group then has a new *write verifier*,
+//! as an NFS server has after a reboot (RFC 1813, section 3.3.7). See `docs/design/storage.md`.
 //!
 //! # Invariants
 //!
-//! Each acknowledged change has a record until a later sync is acknowledged: under its object, or under its group.
+//! Each acknowledged change has a record until a sync that was requested later is acknowledged: under its object, or under
+//! its group. The records outlast the close of their file.
+//!
+//! # Failure modes
+//!
+//! A loss is also reported if the disks had the data by chance.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
-use ministry_types::{Epoch, GroupRange, ObjectId};
+use ministry_types::{Epoch, FsError, GroupRange, InodeId, ObjectId, ShardId};
 
-/// Number of objects that are synced one by one. For more, the nodes sync their whole disks.
-const OBJECTS_MAX: usize = 64;
+use crate::losses::Loss;
+
+/// Number of records beyond which changes are recorded only by their group. A loss then concerns all files.
+const RECORDS_MAX: usize = 1 << 16;
+/// Number of records from which all are synced in the background, also those of open files.
+const RECORDS_ALL_DUE: usize = RECORDS_MAX / 4;
 
 /// What one sync covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     /// All objects of a placement group, which may have split since.
     Group(GroupRange),
-    Object(ObjectId),
+    Object(InodeId, ShardId),
 }
+
+impl Scope {
+    pub fn of(object: ObjectId) -> Scope {
+        Scope::Object(object.inode, object.shard)
+    }
+
+    fn all_of(inode: InodeId) -> RangeInclusive<Scope> {
+        Scope::Object(inode, ShardId(0))..=Scope::Object(inode, ShardId(u32::MAX))
+    }
+}
+
+/// Records, by the group that had their objects.
+pub(crate) type ByGroup = BTreeMap<GroupRange, Vec<Scope>>;
 
 /// The objects with unsynced changes.
 #[derive(Debug, Default)]
 pub(crate) struct UnsyncedObjects {
-    objects: BTreeMap<Scope, Changes>,
+    records: BTreeMap<Scope, Changes>,
     /// Number of acknowledged changes.
     changes: u64,
-    has_loss: bool,
 }
 
 #[derive(Debug)]
 struct Changes {
-    /// The oldest [write verifier](super::verifiers).
+    group: GroupRange,
+    /// The oldest write verifier.
     verifier: Epoch,
     newest: u64,
+    /// The changes up to this number are synced in the background.
+    due_until: Option<u64>,
 }
 
 impl UnsyncedObjects {
@@ -41,60 +69,150 @@ impl UnsyncedObjects {
         self.changes
     }
 
-    /// Returns what must be synced.
-    pub fn all(&self) -> Vec<Scope> {
-        self.objects.keys().copied().collect()
+    /// Returns whether a file may have unsynced changes.
+    pub fn has(&self, inode: InodeId) -> bool {
+        matches!(self.records.first_key_value(), Some((Scope::Group(_), _)))
+            || self.records.range(Scope::all_of(inode)).next().is_some()
+    }
+
+    /// Returns what a sync of everything must sync.
+    pub fn all(&self) -> ByGroup {
+        self.by_group(|_| true)
+    }
+
+    /// Returns what is to be synced in the background.
+    pub fn due(&self) -> ByGroup {
+        let is_crowded = self.is_crowded();
+        self.by_group(|changes| is_crowded || changes.due_until.is_some())
+    }
+
+    /// Returns whether there are so many records that all are due.
+    pub fn is_crowded(&self) -> bool {
+        self.records.len() >= RECORDS_ALL_DUE
+    }
+
+    fn by_group(&self, is_wanted: impl Fn(&Changes) -> bool) -> ByGroup {
+        let mut groups = ByGroup::new();
+        for (scope, changes) in self.records.iter().filter(|(_, changes)| is_wanted(changes)) {
+            groups.entry(changes.group).or_default().push(*scope);
+        }
+        groups
     }
 
     /// Records an acknowledged change.
     pub fn changed(&mut self, object: ObjectId, group: GroupRange, verifier: Epoch) {
-        self.changes += 1;
-        let object = Scope::Object(object);
-        let has_room = self.objects.len() < OBJECTS_MAX || self.objects.contains_key(&object);
-        let key = if has_room { object } else { Scope::Group(group) };
-        let known = self.objects.entry(key).or_insert(Changes { verifier, newest: 0 });
-        *known = Changes { verifier: verifier.min(known.verifier), newest: self.changes };
+        let object = Scope::of(object);
+        if self.records.len() < RECORDS_MAX || self.records.contains_key(&object) {
+            self.add(object, group, verifier);
+        } else {
+            self.add_group(group, verifier);
+        }
     }
 
-    /// Records an acknowledged sync that was requested after `covered` changes.
-    pub fn synced(&mut self, scope: Scope, verifier: Epoch, covered: u64) {
-        let Some(known) = self.objects.get_mut(&scope) else { return };
-        self.has_loss |= verifier > known.verifier;
+    /// Records changes of unknown objects of a group, and makes them due.
+    pub fn add_group(&mut self, group: GroupRange, verifier: Epoch) {
+        let changes = self.add(Scope::Group(group), group, verifier);
+        changes.due_until = Some(changes.newest);
+    }
+
+    fn add(&mut self, scope: Scope, group: GroupRange, verifier: Epoch) -> &mut Changes {
+        self.changes += 1;
+        let new = Changes { group, verifier, newest: 0, due_until: None };
+        let known = self.records.entry(scope).or_insert(new);
+        // Replies can overtake each other.
+        (known.verifier, known.newest) = (verifier.min(known.verifier), self.changes);
+        known
+    }
+
+    /// Makes the present changes of a file due. Returns whether it has any.
+    pub fn make_due(&mut self, inode: InodeId) -> bool {
+        let records = self.records.range_mut(Scope::all_of(inode));
+        records.map(|(_, changes)| changes.due_until = Some(changes.newest)).count() > 0
+    }
+
+    /// Records an acknowledged sync that was requested after `covered` changes. Returns the loss if it has come too late.
+    #[must_use]
+    pub fn synced(&mut self, scope: Scope, verifier: Epoch, covered: u64) -> Option<Loss> {
+        let known = self.records.get_mut(&scope)?;
+        let is_late = verifier > known.verifier;
         known.verifier = verifier.max(known.verifier);
+        known.due_until.take_if(|until| *until <= covered);
         if known.newest <= covered {
             self.forget(scope);
         }
+        is_late.then_some(match scope {
+            Scope::Group(_) => Loss::AnyData,
+            Scope::Object(inode, _) => Loss::Data(inode, FsError::Damaged),
+        })
+    }
+
+    /// As [`UnsyncedObjects::synced`], for an object whose changes may be recorded under its group.
+    #[must_use]
+    pub fn object_synced(
+        &mut self,
+        object: ObjectId,
+        verifier: Epoch,
+        covered: u64,
+    ) -> [Option<Loss>; 2] {
+        let mut groups = self.records.keys().map_while(|scope| match scope {
+            Scope::Group(group) => Some(*group),
+            Scope::Object(..) => None,
+        });
+        let group = groups.find(|group| group.contains(object));
+        [
+            group.and_then(|group| self.synced(Scope::Group(group), verifier, 0)),
+            self.synced(Scope::of(object), verifier, covered),
+        ]
     }
 
     /// Removes the record of an object that needs no sync.
     pub fn forget(&mut self, scope: Scope) {
-        self.objects.remove(&scope);
-    }
-
-    /// Returns whether a sync has come too late since the last call.
-    pub fn take_loss(&mut self) -> bool {
-        std::mem::take(&mut self.has_loss)
+        self.records.remove(&scope);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ministry_types::{InodeId, ShardId};
-
     use super::*;
 
+    const GROUP: GroupRange = GroupRange { shard: ShardId(3), first: 0, last: u32::MAX };
+
+    fn object(inode: u64) -> ObjectId {
+        ObjectId { inode: InodeId(inode), shard: GROUP.shard }
+    }
+
     #[test]
-    fn many_files_become_one_sync_of_their_group_which_covers_only_earlier_changes() {
-        let object = |inode| ObjectId { inode, shard: ShardId(3) };
-        let group = GroupRange::whole(ShardId(3));
-        let mut unsynced = UnsyncedObjects::default();
-        (1..1000).for_each(|inode| unsynced.changed(object(InodeId(inode)), group, Epoch(1)));
-        let (all, covered) = (unsynced.all(), unsynced.changes());
-        assert_eq!(all.len(), OBJECTS_MAX + 1);
-        unsynced.changed(object(InodeId(1000)), group, Epoch(1));
-        all.into_iter().for_each(|object| unsynced.synced(object, Epoch(1), covered));
-        assert_eq!((unsynced.all(), unsynced.take_loss()), (vec![Scope::Group(group)], false));
-        unsynced.synced(Scope::Group(group), Epoch(2), unsynced.changes());
-        assert_eq!((unsynced.all(), unsynced.take_loss()), (vec![], true));
+    fn a_sync_under_a_newer_verifier_reports_a_loss_once() {
+        let (mut unsynced, scope) = (UnsyncedObjects::default(), Scope::of(object(7)));
+        unsynced.changed(object(7), GROUP, Epoch(2));
+        let covered = unsynced.changes();
+        unsynced.changed(object(7), GROUP, Epoch(5));
+        let loss = Loss::Data(InodeId(7), FsError::Damaged);
+        assert_eq!(unsynced.synced(scope, Epoch(5), covered), Some(loss));
+        assert!(unsynced.has(InodeId(7)), "the second change is not covered");
+        assert_eq!(unsynced.synced(scope, Epoch(5), unsynced.changes()), None);
+        assert!(!unsynced.has(InodeId(7)));
+    }
+
+    #[test]
+    fn only_the_changes_before_a_close_are_due() {
+        let (mut unsynced, scope) = (UnsyncedObjects::default(), Scope::of(object(7)));
+        [7, 8].into_iter().for_each(|inode| unsynced.changed(object(inode), GROUP, Epoch(1)));
+        assert!(unsynced.make_due(InodeId(7)) && !unsynced.make_due(InodeId(9)));
+        assert_eq!(unsynced.due(), ByGroup::from([(GROUP, vec![scope])]));
+        let covered = unsynced.changes();
+        unsynced.changed(object(7), GROUP, Epoch(1));
+        assert_eq!(unsynced.synced(scope, Epoch(1), covered), None);
+        assert_eq!((unsynced.due().len(), unsynced.all()[&GROUP].len()), (0, 2));
+    }
+
+    #[test]
+    fn beyond_the_limit_a_loss_concerns_all_files() {
+        let (mut unsynced, last) = (UnsyncedObjects::default(), RECORDS_MAX as u64 + 9);
+        (1..=last).for_each(|inode| unsynced.changed(object(inode), GROUP, Epoch(1)));
+        assert_eq!(unsynced.due()[&GROUP].len(), RECORDS_MAX + 1);
+        let losses = unsynced.object_synced(object(last), Epoch(2), unsynced.changes());
+        assert_eq!(losses, [Some(Loss::AnyData), None]);
+        assert!(unsynced.has(InodeId(last)), "the rest of the group is not synced");
     }
 }

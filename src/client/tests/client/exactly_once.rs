@@ -115,7 +115,7 @@ async fn shutdown_ends_the_sessions() {
     let (client, _) = cluster.client().await;
     client.getattr(&root(), ROOT).await.unwrap();
     assert_eq!(cluster.sessions(), 1);
-    client.shutdown().await;
+    client.shutdown().await.unwrap();
     assert_eq!(cluster.sessions(), 0);
 }
 

@@ -243,7 +243,7 @@ async fn files_fail_whose_locks_went_with_the_session() {
     assert_eq!(client.read(&free, 0, 20_000).await.unwrap(), large(1));
     client.write(&free, 0, large(2)).await.unwrap();
     client.release_handle(&root(), &locked).await;
-    client.close(locked).await;
+    client.close(locked).await.unwrap();
     assert_eq!(use_all_ways(&client, &free).await, [Ok(()); 6], "the lost one is closed");
     lock(&client, &wish(&free, 1, WaitFor::Nothing)).await.unwrap();
 }
@@ -432,7 +432,7 @@ async fn a_client_returns_its_leases_before_it_ends() {
     let cluster = Cluster::start();
     let (client, _) = cluster.client().await;
     lock_often(&client, &open(&client).await).await;
-    client.shutdown().await;
+    client.shutdown().await.unwrap();
     assert_eq!((cluster.applied("return_locks"), cluster.sessions()), (1, 0));
 }
 

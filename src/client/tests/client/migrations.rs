@@ -136,7 +136,7 @@ async fn a_removed_open_file_survives_its_move_although_the_map_lags() {
     cluster.set_notice(FIRST, None);
     sleep(LONG).await;
     assert_eq!(client.write(&file, 0, DATA).await, Ok(4));
-    client.close(file).await;
+    client.close(file).await.unwrap();
     sleep(KEEP_ALIVE_INTERVAL).await;
     assert!(!cluster.exists(inode));
 }

@@ -28,7 +28,7 @@ async fn a_file_unlinked_elsewhere_stays_readable_until_it_is_closed() {
     assert_eq!(one.read(&file, 0, 100).await.unwrap(), "still here");
     assert_eq!(cluster.confirmed(file.inode()), 1, "the second client has it not open");
     let inode = file.inode();
-    one.close(file).await;
+    one.close(file).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(cluster.confirmed(inode), 2, "told soon after it was closed");
     assert!(!cluster.exists(inode));
@@ -102,7 +102,7 @@ async fn a_file_can_be_opened_just_after_another_one_has_replaced_it() {
     let file = client.open(&root(), old, OpenFlags::READ).await.unwrap();
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(cluster.exists(old));
-    client.close(file).await;
+    client.close(file).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!cluster.exists(old));
 }
@@ -131,7 +131,7 @@ async fn an_unnamed_file_ends_with_its_handle_unless_it_is_linked() {
         if is_linked {
             client.link(&root(), made.inode, ROOT, b"a").await.unwrap();
         }
-        client.close(file).await;
+        client.close(file).await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert_eq!(cluster.exists(made.inode), is_linked);
         assert_eq!(client.open(&root(), made.inode, OpenFlags::READ).await.is_ok(), is_linked);

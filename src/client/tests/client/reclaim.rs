@@ -146,7 +146,7 @@ async fn the_reply_of_any_call_may_be_lost() {
     };
     let (waited, ()) = tokio::join!(client.lock(&caller, &second, &never), release);
     waited.unwrap();
-    client.shutdown().await;
+    client.shutdown().await.unwrap();
     assert_eq!(cluster.sessions(), 0);
 }
 

@@ -169,10 +169,12 @@ async fn data_of_a_machine_that_slept_is_written_unless_others_have_changed_the_
             }
             true => {
                 assert_eq!(flushed, Err(FsError::Damaged));
-                assert_eq!(client.flush(&file).await, Ok(()), "it is reported once");
-                let synced = client.fsync(&file, false).await;
-                assert_eq!(synced, Err(FsError::Damaged), "a child may have closed its copy");
-                assert_eq!(client.fsync(&file, false).await, Ok(()));
+                let flushed = client.flush(&file).await;
+                assert_eq!(flushed, Err(FsError::Damaged), "a child may have closed its copy");
+                assert_eq!(client.fsync(&file, false).await, Err(FsError::Damaged));
+                assert_eq!(client.fsync(&file, false).await, Ok(()), "it is reported once");
+                assert_eq!(client.close(file).await, Ok(()));
+                assert_eq!(client.shutdown().await, Err(FsError::Damaged));
             }
         }
     }

@@ -92,8 +92,8 @@ impl Cluster {
                 ))),
                 Err(error) => Err(status(error)),
             };
-        client.shutdown().boxed().await;
-        result
+        let ended = client.shutdown().boxed().await.map_err(status);
+        result.and_then(|done| ended.map(|()| done))
     }
 
     /// Returns the top directory of a volume.

@@ -56,6 +56,34 @@ pub(crate) fn is_not_truncating(thread: u32) -> bool {
     call_number(thread).is_some_and(|number| !CALLS.contains(&number))
 }
 
+/// Returns whether a thread is known to be in `io_submit`. Blocks as [`locks_for_process`].
+pub(crate) fn is_submitting(thread: u32) -> bool {
+    call_number(thread) == Some(libc::SYS_io_submit)
+}
+
+/// Returns whether a thread is known to be in a `pwritev2` with `RWF_APPEND`. Blocks as [`locks_for_process`], or until the
+/// thread sleeps if it `must_sleep`.
+pub(crate) fn is_appending(thread: u32, must_sleep: bool) -> bool {
+    system_call_within(thread, if must_sleep { PATIENT_LOOKS } else { LOOKS })
+        .is_some_and(|call| has_append_flag(&call))
+}
+
+/// As [`is_appending`], without waiting. `None`: the thread does not sleep yet.
+pub(crate) fn is_appending_now(thread: u32) -> Option<bool> {
+    match std::fs::read_to_string(format!("/proc/{thread}/syscall")) {
+        Ok(call) if call.trim() == "running" => None,
+        call => Some(call.is_ok_and(|call| has_append_flag(&call))),
+    }
+}
+
+fn has_append_flag(call: &str) -> bool {
+    let mut words = call.split_ascii_whitespace();
+    let is_write = words.next().and_then(|number| number.parse().ok()) == Some(libc::SYS_pwritev2);
+    let flags =
+        words.nth(5).and_then(|flags| u64::from_str_radix(flags.strip_prefix("0x")?, 16).ok());
+    is_write && flags.is_some_and(|flags| flags & libc::RWF_APPEND as u64 != 0)
+}
+
 /// Returns whether a thread is known to be in a `stat`, `access`, `chdir` or `open` with a path. The kernel retries these
 /// after `ESTALE`. Blocks as [`locks_for_process`].
 pub(crate) fn is_in_call_with_path(thread: u32) -> bool {

@@ -137,7 +137,7 @@ impl MountOptions {
             io: IoMode::Auto,
             kernel_cache: KernelCache::default(),
             trace: false,
-            hard: false,
+            hard: true,
             slow: Duration::from_secs(1),
         }
     }

@@ -28,7 +28,7 @@ use crate::kernel::options::{KernelCache, MountOptions, Permissions};
 use crate::kernel::profile::Profiler;
 use crate::mount::{access_times, unsent};
 use crate::requests::gate::Gate;
-use crate::requests::handover::{self, Carried};
+use crate::requests::handover::{self, Carried, MountSpool};
 use crate::requests::observer::Observer;
 use crate::requests::service::MinistryFilesystem;
 use crate::state::kernel_cache::KernelTimeouts;
@@ -97,6 +97,9 @@ impl Standby {
         setup.reply = reply;
         standby.connection.setup = connection::encode(&setup)?;
         standby.replay.finish(&standby.gate, &Default::default(), standby.connection.source())?;
+        let Adapter { client, shared, .. } = &*standby.adapter;
+        client.keep_losses_in(shared.losses());
+        shared.set_spool(client.has_spool());
         standby.adapter.record_client();
         set_read_ahead(&setup.device, options.read_ahead_kib);
         Ok(standby)
@@ -206,8 +209,17 @@ impl Standby {
         &self.connection
     }
 
+    /// Returns the number that tells this mount from others of its client.
+    pub fn instance(&self) -> u64 {
+        self.adapter.shared.instance()
+    }
+
     /// Serves in the place of a process that has ended. Without `carried`, that has crashed.
-    pub async fn take_over(self, carried: Option<Carried>) -> io::Result<Mount> {
+    pub async fn take_over(
+        self,
+        carried: Option<Carried>,
+        spool: Option<MountSpool>,
+    ) -> io::Result<Mount> {
         if carried.is_none() && self.adapter.timeouts.is_on() {
             // Nobody knows what the kernel still caches under the old leases.
             tokio::time::sleep(SESSION_TIMEOUT).await;
@@ -219,7 +231,7 @@ impl Standby {
         self.replay.finish(&self.gate, &waits, self.connection.source())?;
         // Only now do notifications reach the kernel.
         self.adapter.timeouts.take_over();
-        self.adapter.take_over(carried).await.map_err(io::Error::other)?;
+        self.adapter.take_over(carried, spool).await.map_err(io::Error::other)?;
         self.serve()
     }
 

@@ -172,7 +172,7 @@ impl MinistryFilesystem {
             }
             let (timeouts, is_exchange) = (&adapter.timeouts, mode == RenameMode::Exchange);
             let _changes = (timeouts.change(new_parent), timeouts.change_named(&[from, to], &walk));
-            let _unsent = adapter.shared.change(new_parent);
+            let _unsent = adapter.change(new_parent);
             let moves = &[(from, to), (to, from)][..=usize::from(is_exchange)];
             let prepared = timeouts.before_rename(moves, call.thread, &walk).await;
             adapter.noting_stale(call.thread, prepared).await?;
@@ -191,11 +191,6 @@ impl MinistryFilesystem {
 }
 
 impl Adapter {
-    /// After a crash, the name would lead to its old file again, whose `fsync` must fail.
-    fn note_unsent(&self, name: (ministry_types::InodeId, &[u8])) {
-        self.client.unsent_at(name).into_iter().for_each(|of| drop(self.shared.change(of)));
-    }
-
     async fn look_up(
         &self,
         who: Requester,

@@ -251,7 +251,7 @@ impl Filesystem for MinistryFilesystem {
         let (parent, name) = (self.inode(newparent), owned(newname));
         let who = self.also_at(who, parent);
         self.serve_entry(call, reply, move |adapter| async move {
-            let _change = (adapter.timeouts.change(parent), adapter.shared.change(parent));
+            let _change = (adapter.timeouts.change(parent), adapter.change(parent));
             adapter.client.link(&who.caller(), inode, parent, &name).await
         });
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fuser::FileHandle as Number;
-use ministry_client::{CarriedFile, FileHandle, OpenFlags};
+use ministry_client::spool::OpenedSpool;
+use ministry_client::{CarriedFile, FileHandle, Loss, OpenFlags};
 use ministry_types::limits::KEEP_ALIVE_INTERVAL;
 use ministry_types::locks::LockOwner;
 use ministry_types::{Caller, Capabilities, FsError, InodeId};
@@ -28,6 +29,15 @@ const ATTEMPTS: [Duration; 3] =
 /// Time for the sync before the first attempt, during which programs go on.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The spool of a mount, as a later process has found it.
+#[derive(Debug)]
+pub struct MountSpool {
+    /// The spool, and the steps in it.
+    pub opened: OpenedSpool,
+    /// `false`: this process has created it.
+    pub has_existed: bool,
+}
+
 /// What an upgrade passes on, beyond the state that also outlives a crash.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Carried {
@@ -45,6 +55,7 @@ pub struct Carried {
 struct FileState {
     flags: u8,
     locks: Vec<LockOwner>,
+    /// Only a program of the last release needs it, because that has no record of losses.
     has_loss: bool,
     regions: Vec<Range<u64>>,
 }
@@ -104,8 +115,10 @@ impl Parked {
         let Adapter { client, files, directories, special_files, snapshots, pages, .. } =
             &*self.adapter;
         self.adapter.record_client();
+        self.adapter.shared.leave_former_losses(client.has_unreported_loss());
         let files = files.all().into_iter().filter_map(|(number, open)| {
-            let (locks, has_loss) = client.carried_state(&open.file).ok()?;
+            let locks = client.carried_locks(&open.file).ok()?;
+            let has_loss = open.file.has_unreported_loss();
             let regions = open.regions.lock().iter().map(|region| region.bytes().clone()).collect();
             Some((
                 number.0,
@@ -129,9 +142,12 @@ impl Parked {
 
 /// Keeps the shared state current. Never returns.
 pub(crate) async fn follow_client(adapter: Arc<Adapter>) {
+    sleep(KEEP_ALIVE_INTERVAL).await;
+    // The holder knows by now that this program serves.
+    adapter.shared.leave_former_losses(adapter.client.has_unreported_loss());
     loop {
-        sleep(KEEP_ALIVE_INTERVAL).await;
         adapter.record_client();
+        sleep(KEEP_ALIVE_INTERVAL).await;
     }
 }
 
@@ -141,36 +157,30 @@ fn opener(&HandleRecord { opener: [uid, gid, further], .. }: &HandleRecord) -> C
 }
 
 impl Adapter {
-    pub(crate) fn record_losses(&self) {
-        self.client.take_harmed(|inode, has_names| self.shared.lose(inode, has_names));
-    }
-
     pub(crate) fn record_client(&self) {
-        self.record_losses();
         let since = self.shared.now();
         self.shared.set_lineage(&self.client.lineage());
-        if self.client.has_sent_all() {
-            self.shared.all_sent(since);
+        let files = self.client.files_at_risk();
+        if !self.client.has_steps_at_risk() {
+            files.into_iter().for_each(|inode| self.shared.put_at_risk(inode));
+            self.shared.all_secured(since);
         }
     }
 
     /// Leaves a loss for the next sync of a program. Returns whether the cluster has answered. Cancel safe.
     async fn sync_for_handover(self: &Arc<Self>) -> bool {
-        let adapter = Arc::clone(self);
-        let sync = tokio::spawn(async move {
-            match adapter.client.sync_all().await {
-                Err(FsError::TimedOut) => return false,
-                Err(_) => adapter.shared.lose_some(),
-                Ok(()) => {}
-            }
-            true
-        });
-        sync.await.unwrap_or(false)
+        let client = self.client.clone();
+        tokio::spawn(async move { client.sync_for_successor().await }).await.unwrap_or(false)
     }
 
     /// Opens the handles of the previous process. Without `carried`, that has crashed.
-    pub(crate) async fn take_over(&self, carried: Option<Carried>) -> Result<(), FsError> {
+    pub(crate) async fn take_over(
+        &self,
+        carried: Option<Carried>,
+        spool: Option<MountSpool>,
+    ) -> Result<(), FsError> {
         let (is_orderly, mut carried) = (carried.is_some(), carried.unwrap_or_default());
+        self.take_losses_over(is_orderly, spool.as_ref());
         let mut handles = self.shared.inherit_handles();
         let of_snapshots =
             Vec::from_iter(handles.extract_if(.., |(_, of)| of.kind == HandleKind::SnapshotFile));
@@ -180,8 +190,8 @@ impl Adapter {
                 state.map_or((of.flags, Vec::new()), |state| (state.flags, state.locks.clone()));
             CarriedFile { inode: of.inode, caller: opener(of), flags, locks }
         });
-        let files =
-            self.client.succeed(&self.shared.next_lineage(), is_orderly, wanted.collect())?;
+        let (lineage, spool) = (self.shared.next_lineage(), spool.map(|spool| spool.opened));
+        let files = self.client.succeed(&lineage, is_orderly, wanted.collect(), spool)?;
         self.special_files.import(&self.client, &carried.special_files);
         let [stored, locked] = [Risk::Stores, Risk::Locks].map(|risk| {
             let at_risk = handles.iter().filter(|(number, _)| self.shared.has_risk(*number, risk));
@@ -193,7 +203,7 @@ impl Adapter {
             let has_survived = !(self.shared.has_risk(number, Risk::Locks)
                 || (write
                     && (locked.contains(&of.inode)
-                        || self.shared.is_unsent(of.inode)
+                        || self.shared.is_at_risk(of.inode)
                         || (read && stored.contains(&of.inode)))));
             let state = if is_orderly {
                 carried.files.remove(&number.0)
@@ -222,8 +232,8 @@ impl Adapter {
             // The kernel's dirty pages of these files are refused.
             lost.iter()
                 .filter(|inode| stored.contains(inode))
-                .for_each(|inode| drop(self.shared.change(*inode)));
-            self.shared.lose_unsent();
+                .for_each(|inode| self.shared.put_at_risk(*inode));
+            self.shared.lose_all_at_risk(|loss| self.client.record_loss(loss));
         }
         self.snapshots.import(&self.client, carried.nodes);
         for (number, of) in of_snapshots {
@@ -235,13 +245,30 @@ impl Adapter {
         Ok(())
     }
 
+    /// Goes on with the record of losses. It gets what a crash has cost with the spool, if that is gone or harmed.
+    fn take_losses_over(&self, is_orderly: bool, spool: Option<&MountSpool>) {
+        let Adapter { client, shared, .. } = self;
+        client.keep_losses_in(shared.losses());
+        shared.read_former_losses(|loss| client.record_loss(loss));
+        let is_whole = spool.is_some_and(|MountSpool { opened, has_existed }| {
+            *has_existed && opened.damaged == 0 && !opened.is_shortened
+        });
+        if !is_orderly && shared.has_spool() && !is_whole {
+            tracing::error!("the spool of this mount is gone or harmed, so changes may be lost");
+            client.record_loss(Loss::AnyData);
+            client.record_loss(Loss::Names(None));
+        }
+        shared.set_spool(spool.is_some());
+        if !is_orderly && shared.has_changed() {
+            client.adopt_unsynced();
+        }
+    }
+
     fn restore_file(&self, number: Number, file: FileHandle, kind: HandleKind, state: FileState) {
-        if state.has_loss {
-            file.inherit_loss();
-            // For the first sync of any program. A reader may never sync, and would cause this error after each upgrade.
-            if file.flags().write {
-                self.shared.lose(file.inode(), true);
-            }
+        file.resume_cursor_in(self.shared.cursor(number));
+        // A reader may never sync, and would cause this loss after each upgrade.
+        if state.has_loss && file.flags().write && !file.has_unreported_loss() {
+            self.client.record_loss(Loss::Data(file.inode(), FsError::Damaged));
         }
         self.client.share_locks(&file);
         self.pages.open(file.inode(), file.flags(), (0, None));

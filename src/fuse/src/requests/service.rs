@@ -8,7 +8,7 @@
 //! # Invariants
 //!
 //! Every request is answered exactly once. One that panics or is dropped drops its reply, which
-//! answers `EIO`. One that takes too long ends with `ETIMEDOUT`, unless the mount is hard. A wait for a lock has no
+//! answers `EIO`. One that takes too long ends with `ETIMEDOUT`, unless the mount is hard and its certificate is valid. A wait for a lock has no
 //! deadline: it ends with the lock or with a signal.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -26,7 +26,7 @@ use ministry_client::{Client, hold_points, trace};
 use ministry_types::operations::Entry;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, limits};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::adapter::Adapter;
 use crate::adapter::locks::Asked;
@@ -56,7 +56,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 fn timeout_of(operation: &str) -> Duration {
     match operation {
-        "fsync" | "syncfs" | "write" | "fallocate" | "copy_file_range" => SYNC_TIMEOUT,
+        "fsync" | "syncfs" | "write" | "fallocate" | "copy_file_range" | "rename" => SYNC_TIMEOUT,
         _ => REQUEST_TIMEOUT,
     }
 }
@@ -93,6 +93,20 @@ struct Limits {
     time: Option<Duration>,
     /// An earlier request of its thread was abandoned.
     has_given_up: bool,
+    client: Client,
+}
+
+/// The failure of the requests of a mount whose certificate is revoked or has expired.
+const REFUSED: Failure = Failure::Fs(FsError::PermissionDenied);
+
+/// Completes after some time, when the nodes refuse this mount. A hard mount waits only for outages.
+async fn refused(client: &Client) {
+    loop {
+        sleep(TIMEOUT_STEP).await;
+        if client.is_refused() {
+            return;
+        }
+    }
 }
 
 impl Limits {
@@ -111,6 +125,9 @@ impl Limits {
         while self.time.is_none_or(|limit| waited < limit) {
             if timeout(TIMEOUT_STEP, &mut killed).await.is_ok() {
                 return Failure::Fs(FsError::Interrupted);
+            }
+            if self.client.is_refused() {
+                return REFUSED;
             }
             waited += TIMEOUT_STEP;
             if waited >= STALLED_AFTER {
@@ -288,10 +305,8 @@ impl MinistryFilesystem {
         let mut under_way = self.observer.begin(call);
         let is_change = changes_its_inode(call.operation)
             || matches!(call.operation, "write" | "fallocate" | "link");
-        let change = (
-            self.adapter.timeouts.begin(call),
-            is_change.then(|| self.adapter.shared.change(call.inode)),
-        );
+        let change =
+            (self.adapter.timeouts.begin(call), is_change.then(|| self.adapter.change(call.inode)));
         self.adapter.shared.note_request(call.request);
         // Boxed, because a spawned future is moved, and may be large.
         let (earlier, adapter) = (self.abandoned.before(call.changes), Arc::clone(&self.adapter));
@@ -321,6 +336,8 @@ impl MinistryFilesystem {
                     };
                     drop(limits);
                     let result = match ended {
+                        // No later change can reach a node, so there is no order to keep.
+                        Err(REFUSED) => Err(REFUSED),
                         Err(failure) if call.changes != [None; 2] => match abandoned.add(call) {
                             Some(_unfinished) => {
                                 reply.refuse(failure.errno());
@@ -366,6 +383,7 @@ impl MinistryFilesystem {
             request: self.gate.interrupts.register(call.request),
             time: (!self.is_hard).then(|| timeout_of(call.operation)),
             has_given_up: self.abandoned.has_thread(call.thread),
+            client: self.adapter.client.clone(),
         }
     }
 
@@ -463,6 +481,7 @@ impl MinistryFilesystem {
                 biased;
                 result = work.as_mut() => Some(result),
                 () = waiting.killed(call.thread) => None,
+                () = refused(&adapter.client) => Some(Err(REFUSED)),
             };
             let result = match ended {
                 Some(result) => result,

@@ -34,20 +34,13 @@ impl Adapter {
     /// Fails once if changes were lost, also in an earlier process.
     pub(crate) async fn sync_all(&self) -> Result<(), FsError> {
         let (since, synced) = (self.shared.now(), self.client.sync_all().await);
-        let synced = synced.map(|()| self.shared.all_sent(since));
-        self.record_losses();
-        if self.shared.take_mount_loss() { Err(FsError::Damaged) } else { synced }
+        synced.map(|()| self.shared.all_secured(since))
     }
 
     /// As [`Adapter::sync_all`], for the changes of names.
     pub(crate) async fn sync_directory(&self, inode: InodeId) -> Result<(), FsError> {
         let (since, synced) = (self.shared.now(), self.client.fsync_directory(inode).await);
-        let synced = synced.map(|()| self.shared.synced(inode, since));
-        if self.shared.take_loss(inode) | self.shared.take_names_loss() {
-            Err(FsError::Damaged)
-        } else {
-            synced
-        }
+        synced.map(|()| self.shared.secured(inode, since))
     }
 
     /// Syncs everything, if [`MinistryFilesystem::opening_call`] has found `sync -f`.

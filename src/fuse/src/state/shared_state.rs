@@ -6,20 +6,22 @@
 //! writes at a time. A change of the layout needs a new [`crate::kernel::connection::STATE_VERSION`].
 
 mod handles;
-mod losses;
+mod last_release;
 mod names;
+mod risks;
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ministry_client::Lineage;
+use ministry_client::{LOSS_RECORD_WORDS, Lineage};
 use ministry_types::MinistryId;
 use parking_lot::Mutex;
 use rustix::fs::MemfdFlags;
 
 pub(crate) use handles::{HandleKind, HandleRecord, Risk};
 pub(crate) use names::NAME_SLOTS;
+pub(crate) use risks::NAMES;
 
 /// The state in a file without a name. Pages that were never used take no memory.
 #[derive(Debug)]
@@ -27,7 +29,8 @@ pub(crate) struct SharedState {
     layout: &'static Layout,
     names: Option<&'static names::Table>,
     free_slots: Mutex<Vec<usize>>,
-    reported: Mutex<losses::Reported>,
+    /// Guards the table of risks.
+    risks: Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -39,9 +42,26 @@ struct Layout {
     next_session: Word,
     /// One more than each id, or 0.
     ministries: [Word; 1024],
-    losses: losses::Table,
+    risks: risks::Table,
     handles: handles::Table,
+    /// The rest takes the place of slots that the last release has and never uses, so that it can take the mount back.
+    additions: Additions,
 }
+
+#[derive(Debug)]
+#[repr(C)]
+struct Additions {
+    /// Where each handle is in the record of losses.
+    cursors: [AtomicU64; handles::USED_SLOTS],
+    losses: [AtomicU64; LOSS_RECORD_WORDS],
+    /// 1: the changes in own directories are in a spool.
+    has_spool: Word,
+    /// 1: a program has changed something, so storage may have unsynced data.
+    has_changed: Word,
+    _unused: [Word; handles::SPARE_WORDS - handles::USED_SLOTS - LOSS_RECORD_WORDS - 2],
+}
+
+const _: () = assert!(size_of::<Layout>() == 134_619_224, "the last release refuses another size");
 
 /// The layout with `kernel_cache=full`. Programs without that option refuse its size.
 #[repr(C)]
@@ -61,10 +81,6 @@ impl Word {
 
     fn set(&self, value: u64) {
         self.0.store(value, Ordering::Release);
-    }
-
-    fn take(&self) -> u64 {
-        self.0.swap(0, Ordering::AcqRel)
     }
 
     /// Adds 1, and returns the sum.
@@ -101,7 +117,30 @@ impl SharedState {
         let layout = unsafe { &*start.cast::<Layout>() };
         // SAFETY: the same holds for the longer layout.
         let names = has_names.then(|| unsafe { &(*start.cast::<WithNames>()).names });
-        Ok(SharedState { layout, names, free_slots: Mutex::default(), reported: Mutex::default() })
+        Ok(SharedState { layout, names, free_slots: Mutex::default(), risks: Mutex::default() })
+    }
+
+    /// Returns the memory for the client's record of losses.
+    pub(crate) fn losses(&self) -> &'static [AtomicU64] {
+        &self.layout.additions.losses
+    }
+
+    pub(crate) fn has_spool(&self) -> bool {
+        self.layout.additions.has_spool.get() > 0
+    }
+
+    pub(crate) fn set_spool(&self, has_spool: bool) {
+        self.layout.additions.has_spool.set(has_spool.into());
+    }
+
+    pub(crate) fn has_changed(&self) -> bool {
+        self.layout.additions.has_changed.get() > 0
+    }
+
+    pub(crate) fn note_change(&self) {
+        if !self.has_changed() {
+            self.layout.additions.has_changed.set(1);
+        }
     }
 
     pub(crate) fn note_request(&self, id: u64) {
@@ -113,6 +152,10 @@ impl SharedState {
         self.layout.next_session.set(lineage.next_session.into());
         let ids = lineage.ministries.iter().map(|id| id.0 + 1).chain([0]);
         self.layout.ministries.iter().zip(ids).for_each(|(word, id)| word.set(id));
+    }
+
+    pub(crate) fn instance(&self) -> u64 {
+        self.layout.instance.get()
     }
 
     /// Returns the lineage for a new process.

@@ -22,7 +22,8 @@ Options for -o (see docs/operations/mount.md):
   noatime, relatime, strictatime, nodiratime, sync, dirsync
   credentials=DIR         folder with the client's credentials
   timeout=30s             how long to wait for the cluster when mounting; for a boot, write 365d
-  hard                    in an outage, calls wait without limit, and not only for 60 s
+  soft                    in an outage, calls fail after 60 s, instead of waiting until it ends
+  spool=DIR               local folder that keeps unsent changes through a crash
   cache=full|read|none    what the mount caches
   cache_size=SIZE         memory for file data, such as 1G; by default it follows what is free
   kernel_cache=off|names|attributes|data|full

@@ -17,6 +17,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use ministry_types::format::FeatureLevel;
 use ministry_types::kv::{KvError, KvRead};
 use ministry_types::leases::{DIRSYNC_XATTR, OwnRecords};
 use ministry_types::operations::{JournalStep, Operation, Outcome, Preconditions};
@@ -39,7 +40,7 @@ use crate::state::records::{
     Work, read_value,
 };
 use crate::state::volume_records::VolumeHeader;
-use crate::{CommandReply, Namespace, Scope};
+use crate::{Affected, CommandReply, Namespace, Scope};
 
 /// Number of inode numbers that a session reserves at a time: enough for the blocks of 4,096 directories.
 const RESERVED_AT_ONCE: u64 = 1 << 20;
@@ -182,10 +183,36 @@ impl Namespace {
             Admission::None => return Ok(false),
             // Its own steps have earlier times.
             Admission::UnchangedSince(since) => found()?.iter().all(|(_, ctime)| *ctime < since),
-            // Each change raises `ctime`, whatever the clocks say.
-            Admission::If(all) => all.get(position) == Some(&found()?),
+            Admission::If(all) => match all.get(position) {
+                Some(expected) => self.is_as_expected(state, &step.operation, expected)?,
+                None => false,
+            },
         };
         Ok(is_unchanged || mutant!("late-journal-overwrites-others"))
+    }
+
+    /// Returns whether nobody has changed what an operation affects. Each change raises `ctime`, whatever the clocks say.
+    ///
+    /// The `ctime` of a directory also rises for other names, so only the objects behind the operation's own names count.
+    /// The operation itself then checks the permissions, and that a new name is free.
+    fn is_as_expected(
+        &self,
+        state: &dyn KvRead,
+        operation: &Operation,
+        expected: &Preconditions,
+    ) -> Result<bool, KvError> {
+        let found = self.preconditions(state, operation)?;
+        if self.records(state).level()? < FeatureLevel::CONFLICTS_BY_NAME {
+            return Ok(found == *expected);
+        }
+        let mut directories = Vec::from_iter(Affected::names(operation).into_iter().map(|of| of.0));
+        if let Operation::CreateUnnamed { parent, .. } = operation {
+            directories.push(*parent);
+        }
+        let counted = |(inode, ctime): &(InodeId, Timestamp)| {
+            (*inode, (!directories.contains(inode)).then_some(*ctime))
+        };
+        Ok(found.iter().map(counted).eq(expected.iter().map(counted)))
     }
 
     /// As [`Namespace::journal`], for a session that is open or suspended.

@@ -324,9 +324,7 @@ impl Work<'_> {
 
     fn end_grace(&mut self, session: SessionId, of: Suspension, keeps_locks: bool) -> Ruled<()> {
         let has_locks = self.release_kept(session, keeps_locks)?;
-        if self.records().suspension_details(session)?.is_some() {
-            self.state.delete(self.keys.suspension_details(session));
-        }
+        self.end_details(session, of)?;
         self.end_reservations(session)?;
         self.end_slots(session)?;
         self.write_or_delete(

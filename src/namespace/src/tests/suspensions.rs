@@ -19,8 +19,12 @@ type Step = (JournalStep, Preconditions);
 
 /// Returns a world with two sessions, and a directory with the files `one` and `two`.
 fn begin() -> (World, InodeId, InodeId) {
+    begin_at(FeatureLevel::SUPPORTED)
+}
+
+fn begin_at(level: FeatureLevel) -> (World, InodeId, InodeId) {
     let mut world = World::new();
-    world.must(&Command::SetLevel { epoch: world.epoch, level: LEVEL });
+    world.must(&Command::SetLevel { epoch: world.epoch, level });
     world.open_session(OTHER);
     let directory = world.directory(ROOT, "directory");
     let file = world.file(directory, "one");
@@ -51,7 +55,7 @@ fn suspend(world: &mut World, session: SessionId) {
 
 fn send(world: &mut World, session: SessionId, (step, needs): Step) -> (u32, Option<FsError>) {
     let journal = SuspensionStep::ConditionalJournal {
-        level: LEVEL,
+        level: world.rules.level(&world.kv).unwrap(),
         slot: (1, 1),
         steps: vec![step],
         preconditions: vec![needs],
@@ -90,6 +94,35 @@ fn of_two_suspended_changes_of_one_name_only_the_first_to_return_applies() {
 }
 
 #[test]
+fn a_late_step_conflicts_only_over_its_own_names() {
+    let mode = |permissions| SetAttributes { permissions: Some(permissions), ..Default::default() };
+    let outcome = |level, change: &dyn Fn(&mut World, InodeId, InodeId)| {
+        let (mut world, directory, file) = begin_at(level);
+        let step = rename(&world, OTHER, directory, "one");
+        suspend(&mut world, OTHER);
+        change(&mut world, directory, file);
+        send(&mut world, OTHER, step)
+    };
+    let create = |name| move |world: &mut World, directory, _| _ = world.file(directory, name);
+    let level = FeatureLevel::CONFLICTS_BY_NAME;
+    assert_eq!(outcome(level, &create("unrelated")), (1, None));
+    assert_eq!(outcome(LEVEL, &create("unrelated")), REJECTED);
+    assert_eq!(outcome(level, &create("target")), REJECTED);
+    assert_eq!(outcome(level, &|world, _, file| drop(world.set(file, mode(0o600)))), REJECTED);
+}
+
+#[test]
+fn a_late_step_needs_its_permissions_again() {
+    let (mut world, directory, _) = begin();
+    let (mut step, needs) = rename(&world, OTHER, directory, "one");
+    step.caller = Caller { uid: 7, gid: 7, groups: Vec::new() };
+    suspend(&mut world, OTHER);
+    let closed = SetAttributes { permissions: Some(0o700), ..Default::default() };
+    world.set(directory, closed).unwrap();
+    assert_eq!(send(&mut world, OTHER, (step, needs)), (0, Some(FsError::PermissionDenied)));
+}
+
+#[test]
 fn a_journal_applies_after_a_failover_and_after_the_grace() {
     let (mut world, directory, _) = begin();
     let step = rename(&world, SESSION, directory, "one");
@@ -120,7 +153,7 @@ fn a_journal_ends_with_a_lock_and_pins_end_with_the_grace() {
 
 #[test]
 fn a_write_of_a_late_session_counts_as_lost_before_and_after_its_suspension() {
-    for level in [FeatureLevel::SUSPENSIONS, LEVEL] {
+    for level in [FeatureLevel::SUSPENSIONS, LEVEL, FeatureLevel::FORGOTTEN_LATE_SESSIONS] {
         let mut world = World::new();
         world.must(&Command::SetLevel { epoch: world.epoch, level });
         let file = world.file(ROOT, "file");
@@ -138,5 +171,9 @@ fn a_write_of_a_late_session_counts_as_lost_before_and_after_its_suspension() {
         assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered], "{level:?}");
         suspend(&mut world, OTHER);
         assert_eq!(verdicts(&world), [Retold::Overtaken, Retold::Covered], "{level:?}");
+        // Newer suspensions displace it.
+        suspension(&mut world, OTHER, SuspensionStep::End);
+        let is_reported = verdicts(&world)[0] == Retold::Overtaken;
+        assert_eq!(is_reported, level >= FeatureLevel::FORGOTTEN_LATE_SESSIONS, "{level:?}");
     }
 }

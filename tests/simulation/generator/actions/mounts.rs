@@ -34,7 +34,7 @@ pub fn unmount(stage: &mut Stage<'_>, mount: usize) -> Option<()> {
     data::close(stage, |file| file.who.mount == mount)?;
     stage.sync(|other| other == mount)?;
     let client = stage.mounts[mount].client.take()?;
-    stage.on(mount, async move { client.shutdown().await })?;
+    stage.on(mount, async move { client.shutdown().await })?.ok();
     await_ephemerals(stage, mount)
 }
 
@@ -169,7 +169,7 @@ pub fn upgrade(stage: &mut Stage<'_>) -> Option<()> {
     let old = ManuallyDrop::new(stage.mounts[mount].client.take()?);
     let carried = stage.files.iter().filter(|file| file.who.mount == mount).map(
         |OpenFile { handle, .. }| {
-            let (locks, _) = old.carried_state(handle).unwrap();
+            let locks = old.carried_locks(handle).unwrap();
             CarriedFile {
                 inode: handle.inode(),
                 caller: handle.opener().clone(),
@@ -181,7 +181,7 @@ pub fn upgrade(stage: &mut Stage<'_>) -> Option<()> {
     let (lineage, carried) = (old.lineage(), carried.collect());
     stage.connect(mount)?;
     let handles = stage.must(Actor::root_at(mount), |client, _| async move {
-        client.succeed(&lineage, true, carried)
+        client.succeed(&lineage, true, carried, None)
     })?;
     for (file, handle) in stage.files.iter_mut().filter(|file| file.who.mount == mount).zip(handles)
     {

@@ -109,7 +109,7 @@ async fn compile(
         let records = [1, 30, 300, 3_000][rng.random_range(0..4)];
         program.write(&file, Act::Content(number, records)).await?;
         client.flush(&file).await?;
-        client.close(file).await;
+        client.close(file).await.ok();
         let (from, to) = ((build, draft.as_bytes()), (build, name.as_bytes()));
         let rename = |_| client.rename(&me, from, to, RenameMode::Replace);
         ledger.note(*who, Act::Rename(number), rename).await?;

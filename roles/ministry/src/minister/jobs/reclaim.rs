@@ -33,7 +33,8 @@ impl Reclaimer<'_> {
         // Expired, but not ended in the log.
         late.extend(self.minister.reign.sessions.ending());
         if !late.is_empty() {
-            self.minister.reign.disconnect(self.minister.reign.sessions.clients(&late)).await;
+            let reign = &self.minister.reign;
+            self.persist(|| reign.disconnect(reign.sessions.clients(&late))).await?;
             // Before any change of what they claim: later ministers must know that it does not include their writes.
             let without =
                 Command::BeginWithout { epoch: self.minister.reign.epoch, sessions: late };

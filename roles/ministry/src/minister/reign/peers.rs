@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ministry_roles_common::disconnect;
 use ministry_transport::{Service, Target};
 use ministry_types::limits::ATTEMPT_TIMEOUT;
-use ministry_types::{ClientId, MinistryId};
+use ministry_types::{ClientId, MinistryId, mutant};
 use ministry_wire::admin::{AdminClient, AdminError};
 use ministry_wire::minister::Refusal;
 use ministry_wire::node::NodeClient;
@@ -69,12 +69,21 @@ impl Reign {
     }
 
     /// Closes the data connections of silent clients, whose writes may still be on the way. It replaces fences where this
-    /// minister does not know the files.
-    pub(crate) async fn disconnect(&self, clients: BTreeSet<ClientId>) {
-        let map = Arc::clone(&self.member.context.map.borrow());
-        for node in disconnect::everywhere(&self.member.context.peers, &map, &clients).await {
-            tracing::warn!(ministry = %self.member.ministry, node = node.short(),
-                "a node does not answer; it may still accept late writes of a silent client");
+    /// minister does not know the files. Fails while a master has not confirmed it, and others must not get the files then.
+    pub(crate) async fn disconnect(&self, clients: BTreeSet<ClientId>) -> Result<(), Refusal> {
+        let context = &self.member.context;
+        let map = Arc::clone(&context.map.borrow());
+        let confirmed = disconnect::everywhere(&context.peers, &map, &clients).await;
+        // A master that was replaced meanwhile refuses the write, and so do the other members.
+        let masters = disconnect::masters(&context.map.borrow());
+        let silent = &(&masters & &disconnect::masters(&map)) - &confirmed;
+        match silent.first().filter(|_| !mutant!("silent-master-is-left-out")) {
+            None => Ok(()),
+            Some(node) => {
+                tracing::warn!(ministry = %self.member.ministry, node = node.short(),
+                    "a master does not answer; the files of a silent client wait until it does or is replaced");
+                Err(busy())
+            }
         }
     }
 

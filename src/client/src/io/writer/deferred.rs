@@ -159,7 +159,7 @@ impl DeferredWriter {
             if self.sessions.term(inode) != Some(term) {
                 // This process was stopped meanwhile, and others may have used the file.
                 self.behind.settle(inode).await?;
-                handle.check_losses()?;
+                handle.check_losses_at_write()?;
             }
             return Ok(true);
         }

@@ -23,6 +23,7 @@ use crate::cluster::retry::{Backoff, Refused};
 use crate::files::lock_book::LockScope;
 use crate::files::open_files::FileHandle;
 use crate::files::term::Term;
+use crate::losses::Loss;
 use crate::metadata::Metadata;
 use crate::pending::unsent::Unsent;
 use crate::pending::write_behind::{Sending, Sent, WriteBehind};
@@ -189,21 +190,22 @@ impl Flusher {
 
     fn lost(&self, sending: &Sending, error: &FsError) {
         let (inode, bytes) = (sending.handle.inode(), sending.bytes);
-        sending.handle.file().writes_refused(*error);
         // A removed file needs no data, unless others have removed it during an outage, without knowing of that data.
         let file = sending.handle.file();
         let is_unwanted = matches!(error, FsError::Stale | FsError::NotFound)
             && (file.is_removed_here.load(Relaxed)
                 || file.is_unnamed.load(Relaxed)
                 || self.sessions.is_in_term(inode, sending.term));
-        if !is_unwanted {
+        if is_unwanted {
+            self.sessions.losses.record(Loss::RemovedData(inode, *error));
+        } else {
+            self.sessions.losses.record(Loss::Data(inode, *error));
             metrics::counter!("ministry_client_lost_bytes_total").increment(bytes as u64);
             tracing::error!(%inode, bytes, %error, "written data is lost");
             let ctime = self.behind.ctime(inode).unwrap_or_default();
             let change =
                 Unsent::of_data(&sending.handle.caller, inode, ctime, sending.data.clone());
             self.sessions.pending.unsent.add([change]);
-            self.sessions.pending.losses.writes_lost(*error);
         }
     }
 }

@@ -50,6 +50,7 @@ use ministry_types::operations::SetAttributes;
 use ministry_types::quota;
 use ministry_types::{Attributes, Caller, FsError, InodeId, SpaceChange};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::chunk_change::Chunks;
 use self::deferred::DeferredWriter;
@@ -72,6 +73,7 @@ use crate::files::open_files::FileHandle;
 use crate::metadata::Metadata;
 use crate::pending::allowances::Charge;
 use crate::pending::write_behind::WriteBehind;
+use crate::storage::data_path::DataPath;
 use crate::storage::file_data::{FileData, Place};
 
 /// Maximum size of one copy, which certainly completes within an operation. The caller continues.
@@ -89,20 +91,24 @@ pub(crate) struct Writer {
     direct: Arc<DirectWriter>,
     merger: Merger,
     space: Space,
-    syncer: Syncer,
+    pub syncer: Syncer,
     young: YoungWriter,
     _flusher: Option<FlusherTask>,
+    /// Syncs closed files.
+    _background: Option<AbortOnDropHandle<()>>,
 }
 
 impl Writer {
-    /// Also starts the task that writes kept data, which ends with the writer.
+    /// Also starts the tasks that write kept data and sync closed files, which end with the writer.
     pub fn start(metadata: Arc<Metadata>, data: Arc<dyn FileData>, usage: Arc<Usage>) -> Writer {
         let sessions = &metadata.sessions;
         let chunks = Arc::new(Chunks::new(metadata.clone(), data.clone()));
         let mover = Arc::new(Mover::new(metadata.clone(), chunks.clone(), data.clone()));
         let direct = Arc::new(DirectWriter::new(metadata.clone(), chunks.clone(), mover.clone()));
         let start_flusher = || Flusher::start(metadata.clone(), chunks.clone(), direct.clone());
+        let background = |path: DataPath| tokio::spawn(async move { path.sync_due().await });
         Writer {
+            _background: data.as_path().cloned().map(background).map(AbortOnDropHandle::new),
             _flusher: sessions.writes_behind().then(start_flusher),
             behind: sessions.pending.behind.clone(),
             locks: sessions.files.locks.clone(),
@@ -126,12 +132,11 @@ impl Writer {
         self.behind.settle(inode).await
     }
 
-    /// Writes all kept data, and moves the young files out.
-    pub async fn shutdown(&self) {
-        if self.behind.settle_all().await.is_err() {
-            tracing::error!("shutdown timed out before storage had all written data");
-        }
+    /// Sends all changes, and moves the young files out. Fails as [`Writer::flush_all`].
+    pub async fn shutdown(&self) -> Result<(), FsError> {
+        let sent = self.flush_all().await;
         self.young.shutdown().await;
+        sent
     }
 
     /// Writes at an offset, or appends. `within`: drops the bytes beyond the end of the file.
@@ -281,21 +286,30 @@ impl Writer {
 
     /// Makes all earlier changes durable.
     pub async fn sync_all(&self) -> Result<(), FsError> {
-        self.syncer.send_all(true).await
+        self.reporting_losses(self.syncer.send_all(true).await)
     }
 
     /// Waits until the nodes have all changes of this client.
     pub async fn flush_all(&self) -> Result<(), FsError> {
-        self.syncer.send_all(false).await
+        self.reporting_losses(self.syncer.send_all(false).await)
+    }
+
+    /// After a timeout the caller tries again, so a loss waits for that call.
+    fn reporting_losses(&self, sent: Result<(), FsError>) -> Result<(), FsError> {
+        match sent {
+            Err(FsError::TimedOut) => sent,
+            _ => self.metadata.sessions.losses.at_sync_of_all().and(sent),
+        }
     }
 
     /// Writes the kept data of a file that a program closes, and reports lost writes.
     pub async fn flush(&self, handle: &FileHandle) -> Result<(), FsError> {
         self.behind.settle(handle.inode()).await?;
-        if handle.flags.write
-            && let Some(session) = self.metadata.sessions.open_session_of(handle.inode())
-        {
-            session.write_rights.closed(handle.inode());
+        if handle.flags.write {
+            if let Some(session) = self.metadata.sessions.open_session_of(handle.inode()) {
+                session.write_rights.closed(handle.inode());
+            }
+            self.syncer.secure(handle).await?;
         }
         handle.check_losses_at_close()
     }

@@ -1,13 +1,15 @@
 //! Makes a file durable: its attributes in the minister's log, and its chunks on the disks.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::{OptionFuture, join_all, try_join_all};
+use ministry_types::limits::INLINE_BYTES_MAX;
 use ministry_types::operations::{Operation, Outcome};
 use ministry_types::{Attributes, Caller, FsError, InodeId, Layout, mutant};
 use tokio::time::Instant;
 
-use crate::cluster::deadline::timed_with_progress;
+use crate::cluster::deadline::{timed, timed_with_progress};
 use crate::cluster::progress::Progress;
 use crate::cluster::retry::Backoff;
 use crate::files::open_files::FileHandle;
@@ -22,8 +24,8 @@ const SINGLE_SYNCS_MAX: usize = 16;
 /// Number of files that a sync of everything settles at once.
 const SETTLED_AT_ONCE: usize = 32;
 
-/// Carries out `fsync`, `fdatasync` and `syncfs`.
-pub(super) struct Syncer {
+/// Carries out `fsync`, `fdatasync` and `syncfs`, and what `close` and `rename` need of them.
+pub(crate) struct Syncer {
     metadata: Arc<Metadata>,
     behind: Arc<WriteBehind>,
     data: Arc<dyn FileData>,
@@ -35,6 +37,12 @@ impl Syncer {
     }
 
     pub async fn fsync(&self, handle: &FileHandle, data_only: bool) -> Result<(), FsError> {
+        let synced = self.make_durable(handle, data_only).await;
+        // Also after a failure, which the same loss may have caused. It is not reported twice then.
+        handle.check_losses_at_sync().and(synced)
+    }
+
+    async fn make_durable(&self, handle: &FileHandle, data_only: bool) -> Result<(), FsError> {
         let progress = Progress::default();
         *handle.file().is_new.lock() = Some(false);
         let kept = self.behind.report(handle.inode()).await?;
@@ -45,11 +53,11 @@ impl Syncer {
         {
             self.metadata.sessions.pending.young.synced(known.inode, *directory, known.size);
         }
-        handle.check_losses_at_sync()
+        Ok(())
     }
 
     /// The order matters: kept data adds to journals and unlogged writes, and journals store staged files.
-    /// Without `to_disk`, storage may keep file data unsynced.
+    /// Without `to_disk`, storage may keep file data unsynced. It takes no report of a loss.
     pub async fn send_all(&self, to_disk: bool) -> Result<(), FsError> {
         let (sessions, progress) = (&self.metadata.sessions, &Progress::default());
         if to_disk && !mutant!("file-stays-new-after-a-sync-of-all") {
@@ -57,10 +65,11 @@ impl Syncer {
         }
         self.behind.settle_all().await?;
         let sync = |deadline| async move {
+            sessions.replays.until_done().await;
             let all = sessions.all();
             let logged = join_all(all.iter().map(|session| session.journal.flush())).await;
             for files in sessions.pending.unlogged.files().chunks(SETTLED_AT_ONCE) {
-                try_join_all(files.iter().map(|inode| self.settle(*inode))).await?;
+                try_join_all(files.iter().map(|inode| self.settle(*inode, false))).await?;
                 progress.note();
             }
             sessions.pending.unsent.try_saving().await;
@@ -68,16 +77,106 @@ impl Syncer {
                 let stored = self.data.sync_all(deadline, progress).await;
                 stored.map_err(|failure| as_fs_error(failure).unwrap_or(FsError::Damaged))?;
             }
-            let losses = &sessions.pending.losses;
             let has_lost = logged.contains(&false) || sessions.pending.unsent.has_any();
-            losses.take_write_error().or(has_lost.then_some(FsError::Damaged)).map_or(Ok(()), Err)
+            if has_lost { Err(FsError::Damaged) } else { Ok(()) }
         };
         timed_with_progress("sync_all", progress, sync).await
     }
 
+    /// Waits until the death of this process can neither lose the writes to a file that is being closed, nor hide their loss.
+    pub async fn secure(&self, handle: &FileHandle) -> Result<(), FsError> {
+        let (sessions, file) = (&self.metadata.sessions, handle.file());
+        let (inode, session) = (file.inode, sessions.open_session_of(file.inode));
+        // The spool does not have the data that the new size covers, so it could not be saved after a conflict.
+        let growths = file.growths.load(Ordering::Acquire);
+        let has_grown = growths > file.logged_growths.load(Ordering::Acquire);
+        let is_in_contact = session.as_ref().is_some_and(|of| sessions.is_reliable(of));
+        let journal = session.map(|session| Arc::clone(&session.journal)).filter(|journal| {
+            (has_grown || sessions.pending.sends_at_close()) && journal.has(inode)
+        });
+        // A minister may have failed with these writes while this client was away.
+        let must_settle = (has_grown || !is_in_contact) && sessions.pending.unlogged.has(inode);
+        if journal.is_none() && !must_settle {
+            file.logged_growths.fetch_max(growths, Ordering::AcqRel);
+            return Ok(());
+        }
+        let log = async |_| {
+            // If the steps are refused, the record of losses has those of this file.
+            OptionFuture::from(journal.as_ref().map(|journal| journal.flush())).await;
+            if must_settle { self.settle(inode, is_in_contact).await } else { Ok(()) }
+        };
+        Box::pin(timed("close", log)).await?;
+        file.logged_growths.fetch_max(growths, Ordering::AcqRel);
+        Ok(())
+    }
+
+    /// Returns whether a file must pass [`Syncer::sync_source`] before it replaces another one.
+    pub fn may_lack_data(&self, file: &Attributes) -> bool {
+        file.layout.is_chunked()
+            || file.size > INLINE_BYTES_MAX as u64
+            || self.metadata.sessions.pending.unlogged.has(file.inode)
+            || self.metadata.sessions.losses.is_untold(file.inode)
+    }
+
+    /// Ensures that the log gets no later change of this client before the data of a file is durable. Fails once if data
+    /// of the file was lost.
+    pub async fn sync_source(&self, caller: &Caller, inode: InodeId) -> Result<(), FsError> {
+        let (sessions, progress) = (&self.metadata.sessions, &Progress::default());
+        let journal = sessions.open_session_of(inode).map(|of| Arc::clone(&of.journal));
+        let sync = async |deadline| {
+            if let Some(journal) = &journal {
+                if journal.sync_with_upload(inode) {
+                    return Ok(());
+                }
+                journal.unstage(inode).await;
+            }
+            self.behind.settle(inode).await?;
+            // A minister logs a rename at once, and writes only later.
+            if sessions.pending.unlogged.has(inode) {
+                self.settle(inode, true).await?;
+            }
+            let is_only_writer = journal.as_ref().is_some_and(|journal| journal.owns(inode));
+            if is_only_writer && self.data.as_path().is_some_and(|path| !path.has_unsynced(inode)) {
+                return Ok(());
+            }
+            self.sync_data(caller, inode, deadline, progress).await
+        };
+        let synced = timed_with_progress("sync_source", progress, sync).await;
+        sessions.losses.at_replacement(inode).and(synced)
+    }
+
+    /// Syncs the chunks of a file that need not be open.
+    async fn sync_data(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<(), FsError> {
+        let mut backoff = Backoff::new();
+        loop {
+            let sync = async {
+                let found = self.metadata.attributes(caller, inode).await?;
+                self.sync_chunks(&found, deadline, progress).await
+            };
+            match sync.await {
+                Ok(true) | Err(FsError::Stale | FsError::NotFound) => return Ok(()),
+                Ok(false) => self.metadata.forget_cached(inode),
+                // A rename needs no access to the file. This covers what this client has written to it.
+                Err(FsError::PermissionDenied) => {
+                    let synced = self.data.sync_all(deadline, progress).await;
+                    return synced
+                        .map_err(|failure| as_fs_error(failure).unwrap_or(FsError::Damaged));
+                }
+                Err(error) => return Err(error),
+            }
+            self.metadata.wait(&mut backoff).await;
+        }
+    }
+
     /// Waits until the writes to a file are logged, or the file is gone.
-    async fn settle(&self, inode: InodeId) -> Result<(), FsError> {
-        let settle = Operation::Settle { inode, data_only: false };
+    async fn settle(&self, inode: InodeId, data_only: bool) -> Result<(), FsError> {
+        let settle = Operation::Settle { inode, data_only };
         match self.metadata.change_in(&Caller::root(), settle).await {
             Ok((owner, _)) => self.metadata.settle_former_owners(inode, owner).await,
             Err(FsError::Stale | FsError::NotFound) => {}

@@ -3,15 +3,20 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ministry_namespace::Affected;
 use ministry_transport::trace::Origin;
-use ministry_types::InodeId;
-use ministry_types::operations::{JournalStep, Preconditions};
+use ministry_types::operations::{JournalStep, Operation, Preconditions};
+use ministry_types::{FsError, InodeId};
 use tokio::time::Instant;
 
+use crate::losses::Loss;
 use crate::pending::backlog_age_max;
+use crate::pending::spool::{Leftover, Record, Spooled};
 
 /// Maximum number of changes in one request.
-pub(super) const STEPS_AT_ONCE: usize = 256;
+pub(crate) const STEPS_AT_ONCE: usize = 256;
+/// Maximum size of the changes in one request, well below the largest command.
+const BYTES_AT_ONCE: usize = 256 << 10;
 /// One request under way, and the next. More would not raise the rate, but only the loss.
 const STEPS_MAX: usize = 2 * STEPS_AT_ONCE;
 
@@ -32,6 +37,52 @@ pub(crate) struct Entry {
     pub objects: Objects,
     /// What it has written, with the offset. A staged step loses its data when storage has that.
     pub data: Option<(u64, Bytes)>,
+    /// Its copy in the spool.
+    pub spooled: Option<Spooled>,
+}
+
+/// Returns the bytes that a step writes.
+pub(super) fn data_of(step: &JournalStep) -> Option<Bytes> {
+    match &step.operation {
+        Operation::Put { data, .. }
+        | Operation::WriteInline { data, .. }
+        | Operation::WriteStaged { data, .. } => Some(data.clone()),
+        _ => None,
+    }
+}
+
+/// Returns the first steps, as far as they fit into one request.
+pub(crate) fn fitting_steps<'a>(
+    steps: impl Iterator<Item = &'a JournalStep>,
+) -> impl Iterator<Item = &'a JournalStep> {
+    let mut bytes = 0;
+    steps.take(STEPS_AT_ONCE).take_while(move |step| {
+        let is_first = bytes == 0;
+        bytes += step.bytes();
+        is_first || bytes <= BYTES_AT_ONCE
+    })
+}
+
+impl Entry {
+    /// Returns what programs must be told if a step about these objects is not applied.
+    pub fn losses(step: &JournalStep, objects: Objects) -> impl Iterator<Item = Loss> {
+        let names = Affected::names(&step.operation);
+        let is_of_content = names.is_empty() || step.number.is_some();
+        let of_objects = objects.into_iter().chain([step.number]).flatten().map(move |inode| {
+            if is_of_content { Loss::Data(inode, FsError::Damaged) } else { Loss::Object(inode) }
+        });
+        let of_names = names.into_iter().map(|(directory, _)| Loss::Names(Some(directory)));
+        of_objects.chain(of_names).chain([Loss::Names(None)])
+    }
+}
+
+impl From<Leftover> for Entry {
+    fn from(Leftover { record, spooled, .. }: Leftover) -> Entry {
+        let Record { step, preconditions, objects, offset, .. } = record;
+        let (data, spooled) = (data_of(&step).map(|data| (offset, data)), Some(spooled));
+        let (origin, made) = (Origin::default(), Instant::now());
+        Entry { step, preconditions, origin, made, objects, data, spooled }
+    }
 }
 
 /// What a change is about, apart from the directories of its names.
@@ -68,8 +119,9 @@ impl Backlog {
         self.entries.iter().map(|entry| &entry.preconditions)
     }
 
+    /// Removes the changes that are in the log.
     pub fn remove_first(&mut self, count: usize) {
-        self.entries.drain(..count);
+        self.entries.drain(..count).filter_map(|entry| entry.spooled).for_each(Spooled::release);
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &JournalStep> {

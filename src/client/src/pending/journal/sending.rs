@@ -1,21 +1,16 @@
 //! Hands the changes of a journal to the task that sends them, and records the results.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt;
-use ministry_namespace::Affected;
 use ministry_transport::trace::Origin;
 use ministry_types::format::FeatureLevel;
 use ministry_types::operations::{JournalStep, Operation, Preconditions};
 use ministry_types::{InodeId, Timestamp};
 
-use super::backlog::{Entry, Objects};
+use super::backlog::{Entry, Objects, fitting_steps};
 use super::{GATHER, Inner, Journal, STEPS_AT_ONCE};
 use crate::cache::record_cache::RecordCache;
-
-/// Maximum size of the changes in one request, well below the largest command.
-const BYTES_AT_ONCE: usize = 256 << 10;
 
 /// The steps of one request.
 #[derive(Debug)]
@@ -24,6 +19,8 @@ pub(crate) struct Batch {
     pub steps: Vec<JournalStep>,
     /// Number of the announcements.
     pub announcements: usize,
+    /// Number of earlier changes of the journal.
+    pub first: u64,
     /// The level by whose rules they were made.
     pub level: FeatureLevel,
 }
@@ -54,15 +51,9 @@ impl Journal {
         let Inner { staging, steps: waiting, newest, .. } = &mut *inner;
         let mut steps = staging.announce(*newest);
         let announcements = steps.len();
-        let mut bytes = 0;
-        let is_ready = |step: &&JournalStep| {
-            let is_first = bytes == 0;
-            bytes += step.bytes();
-            (is_first || bytes <= BYTES_AT_ONCE) && !staging.holds_back(step)
-        };
-        let changes = waiting.iter().take(STEPS_AT_ONCE);
-        steps.extend(changes.take_while(is_ready).cloned());
-        Batch { steps, announcements, level: inner.level.present }
+        let changes = fitting_steps(waiting.iter());
+        steps.extend(changes.take_while(|step| !staging.holds_back(step)).cloned());
+        Batch { steps, announcements, first: inner.ended, level: inner.level.present }
     }
 
     /// Returns the preconditions for the steps of the present batch.
@@ -119,18 +110,15 @@ impl Journal {
     }
 
     /// Drops all changes that were not sent, because the minister does not accept them. Returns how many
-    /// there were, and the inodes that were here. Increments `losses` if there were any, before another call
-    /// can see that nothing is here any more. They go to `save` before that too.
+    /// there were, and the inodes that were here. They go to `report` before another call can see that nothing is here any more.
     pub fn lose(
         &self,
         cache: &RecordCache,
-        losses: &AtomicU64,
-        save: impl FnOnce(Vec<Entry>),
+        report: impl FnOnce(Vec<Entry>),
     ) -> (usize, Vec<InodeId>) {
         let mut inner = self.inner.write();
         let count = inner.steps.len();
-        losses.fetch_add(u64::from(count > 0), Ordering::AcqRel);
-        save(inner.steps.take_all());
+        report(inner.steps.take_all());
         inner.staging.clear();
         inner.ended += count as u64;
         inner.losses += u64::from(count > 0);
@@ -139,18 +127,6 @@ impl Journal {
         inner.is_doubtful = false;
         self.progress.notify_waiters();
         (count, all.into_iter().collect())
-    }
-
-    /// Returns the objects of all changes that are not in the log.
-    pub fn unsent_objects(&self) -> Vec<InodeId> {
-        self.inner.read().steps.objects().flat_map(|(_, objects)| objects).flatten().collect()
-    }
-
-    /// Returns the directories whose names these change.
-    pub fn unsent_directories(&self) -> Vec<InodeId> {
-        let inner = self.inner.read();
-        let names = inner.steps.iter().flat_map(|step| Affected::names(&step.operation));
-        names.map(|(directory, _)| directory).collect()
     }
 
     /// Returns what the last change of a name has moved there and removed, unless it is in the log.
@@ -172,6 +148,11 @@ impl Journal {
     pub fn is_sending(&self) -> bool {
         let inner = self.inner.read();
         !inner.steps.is_empty() && !inner.has_ended
+    }
+
+    /// Returns whether the log lacks changes, also if nobody sends them any more.
+    pub fn has_unsent(&self) -> bool {
+        !self.inner.read().steps.is_empty()
     }
 
     /// Nobody sends changes any more.

@@ -39,6 +39,8 @@ const PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Staging {
     files: BTreeMap<InodeId, StagedFile>,
+    /// The files whose content storage has just got, and the number of changes until the log knows that.
+    stored: BTreeMap<InodeId, u64>,
     paused_until: Option<Instant>,
 }
 
@@ -51,6 +53,8 @@ struct StagedFile {
     has_changed: bool,
     /// Its content has to go to storage a second time. It accepts no further writes, so that the journal can go on.
     is_final: bool,
+    /// A later step lets it replace another file, so storage must sync its content.
+    needs_sync: bool,
 }
 
 /// The content of a staged file, on its way to storage.
@@ -59,6 +63,17 @@ pub(crate) struct Upload {
     pub inode: InodeId,
     pub mark: TruncateMark,
     pub data: Bytes,
+    /// It counts as stored only when it is durable.
+    pub needs_sync: bool,
+}
+
+/// Replaces a staged write by one without data, if storage has the content of its file.
+pub(crate) fn drop_data_if(step: &mut JournalStep, is_stored: impl FnOnce(InodeId) -> bool) {
+    if let Operation::WriteStaged { inode, offset, ref data } = step.operation
+        && is_stored(inode)
+    {
+        step.operation = Operation::WriteStored { inode, offset, length: data.len() as u64 };
+    }
 }
 
 impl Staging {
@@ -74,14 +89,19 @@ impl Staging {
         matches!(&step.operation, Operation::WriteStaged { inode, .. } if self.files.contains_key(inode))
     }
 
-    /// Returns whether an operation must wait until its file is not staged any more.
-    pub fn delays(&self, operation: &Operation) -> bool {
+    /// Returns whether an operation must wait until the log has the staged writes of its file. `ended`: number of changes
+    /// that it has.
+    ///
+    /// A spool has these writes with their data. After its replay the file is inline, and would refuse a change of its chunks.
+    pub fn delays(&self, operation: &Operation, ended: u64) -> bool {
         let keeps_content = match operation {
             Operation::SetAttributes { set, .. } => set.size.is_none(),
             Operation::SetXattr { .. } | Operation::RemoveXattr { .. } => true,
             _ => false,
         };
-        !keeps_content && self.files.contains_key(&operation.routing_inode())
+        let inode = operation.routing_inode();
+        let is_unlogged = || self.stored.get(&inode).is_some_and(|until| *until > ended);
+        !keeps_content && (self.files.contains_key(&inode) || is_unlogged())
     }
 
     /// Returns the steps that announce the new files. They count as sent.
@@ -159,6 +179,19 @@ impl Journal {
         Ok(Here::Done(attributes))
     }
 
+    /// Lets no later step into the log before the content of a staged file is durable. `false`: it is too late for that.
+    pub fn sync_with_upload(&self, inode: InodeId) -> bool {
+        let mut inner = self.inner.write();
+        let Some(file) = inner.staging.files.get_mut(&inode) else { return false };
+        // Its last upload may be under way, and a recall has no time for a third one.
+        if file.is_final {
+            return file.needs_sync;
+        }
+        // An upload that is under way lacks the sync.
+        file.has_changed |= !std::mem::replace(&mut file.needs_sync, true);
+        true
+    }
+
     /// Waits until a file is not staged any more. Returns whether it was.
     ///
     /// # Cancel safety
@@ -199,7 +232,8 @@ impl Journal {
             file.has_changed = false;
             match self.rules.staged_content(copy, inode) {
                 Ok(StagedContent { mark, data }) => {
-                    uploads.push(Upload { inode, mark, data: data.into() });
+                    let needs_sync = file.needs_sync;
+                    uploads.push(Upload { inode, mark, data: data.into(), needs_sync });
                     true
                 }
                 Err(error) => {
@@ -231,12 +265,12 @@ impl Journal {
             }
         }
         for step in inner.steps.iter_mut() {
-            if let Operation::WriteStaged { inode, offset, ref data } = step.operation
-                && complete.contains(&inode)
-            {
-                let length = data.len() as u64;
-                step.operation = Operation::WriteStored { inode, offset, length };
-            }
+            drop_data_if(step, |inode| complete.contains(&inode));
+        }
+        if self.spool.get().is_some() {
+            let (ended, until) = (inner.ended, inner.until());
+            inner.staging.stored.retain(|_, logged| *logged > ended);
+            inner.staging.stored.extend(complete.iter().map(|inode| (*inode, until)));
         }
         count("storage", complete.len());
         if has_failed {
@@ -251,7 +285,7 @@ impl Journal {
     fn mark_stored(
         &self,
         inner: &mut Inner,
-        Upload { inode, mark, data }: &Upload,
+        Upload { inode, mark, data, .. }: &Upload,
         cache: &RecordCache,
     ) -> Result<(), KvError> {
         let mut copy = Overlay::new(&inner.copy);

@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use futures::FutureExt;
 use ministry_namespace::{Command, CommandReply};
@@ -96,7 +95,7 @@ impl Bench {
 
     /// Sends the next changes, as the task of the session does.
     fn send(&mut self) -> usize {
-        let Batch { steps, announcements, level } = self.journal.next_batch();
+        let Batch { steps, announcements, level, .. } = self.journal.next_batch();
         self.sequence += 1;
         let (epoch, session, slot, sequence) = (Epoch(1), SESSION, 1, self.sequence);
         let count = steps.len();
@@ -180,7 +179,7 @@ async fn lost_changes_end_all_waits() {
     let file = bench.create(bench.directory, "file", FileKind::Regular);
     let mut flushed = Box::pin(bench.journal.flush());
     assert!(flushed.as_mut().now_or_never().is_none());
-    let (count, inodes) = bench.journal.lose(&bench.cache, &AtomicU64::new(0), drop);
+    let (count, inodes) = bench.journal.lose(&bench.cache, drop);
     assert_eq!((count, inodes), (1, vec![bench.directory, file]));
     assert_eq!(flushed.now_or_never(), Some(false));
     assert!(bench.journal.flush().await, "there is nothing to send");

@@ -229,6 +229,11 @@ impl KernelFile {
         state.was_used = true;
     }
 
+    /// Returns whether the kernel's size may be this one.
+    pub fn may_end_at(&self, size: u64) -> bool {
+        self.state.lock().least_size <= size
+    }
+
     /// Records a read up to `end`. Returns whether that reaches the kernel's size.
     pub fn reads_to(&self, end: u64) -> bool {
         let mut state = self.state.lock();

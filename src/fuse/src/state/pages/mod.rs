@@ -242,6 +242,11 @@ impl Pages {
         file.revalidate(Occasion::Unasked).await;
     }
 
+    /// Returns whether the kernel's size of an open file may be this one.
+    pub(crate) fn may_end_at(&self, inode: InodeId, size: u64) -> bool {
+        self.find(inode).is_some_and(|file| file.may_end_at(size))
+    }
+
     /// Raises the kernel's size to the newest known one.
     pub(crate) async fn grow(&self, inode: InodeId) {
         if let Some(file) = self.find(inode) {

@@ -1,6 +1,6 @@
 //! The open handles. The low bits of a number are its slot, and the others count through all processes of the mount.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use fuser::FileHandle as Number;
 use ministry_types::limits::OPEN_FILES_MAX;
@@ -8,8 +8,12 @@ use ministry_types::{Caller, InodeId};
 
 use super::{SharedState, Word};
 
-/// Enough for the limits of all kinds.
+/// The modulus of the numbers.
 const SLOTS: usize = 4 * OPEN_FILES_MAX;
+/// Enough for the limits of files, directories and files of snapshots.
+pub(super) const USED_SLOTS: usize = 3 * OPEN_FILES_MAX + 1024;
+/// The size of the other slots.
+pub(super) const SPARE_WORDS: usize = (SLOTS - USED_SLOTS) * size_of::<Slot>() / size_of::<Word>();
 const _: () = assert!(SLOTS == 1 << 22, "the numbers of running mounts depend on it");
 
 #[derive(Debug)]
@@ -19,7 +23,7 @@ pub(super) struct Table {
     /// The count when this process began.
     inherited: Word,
     used: Word,
-    slots: [Slot; SLOTS],
+    slots: [Slot; USED_SLOTS],
 }
 
 #[derive(Debug)]
@@ -77,8 +81,13 @@ impl HandleRecord {
 
 impl SharedState {
     fn slot(&self, number: Number) -> Option<&Slot> {
-        Some(&self.layout.handles.slots[number.0 as usize % SLOTS])
-            .filter(|slot| number.0 > 0 && slot.number.get() == number.0)
+        let slot = self.layout.handles.slots.get(number.0 as usize % SLOTS);
+        slot.filter(|slot| number.0 > 0 && slot.number.get() == number.0)
+    }
+
+    /// Returns the memory for the place of an open handle in the record of losses.
+    pub(crate) fn cursor(&self, number: Number) -> &'static AtomicU64 {
+        &self.layout.additions.cursors[number.0 as usize % SLOTS]
     }
 
     pub(crate) fn add_handle(&self, record: &HandleRecord) -> Number {

@@ -41,7 +41,7 @@ pub async fn run(global: &Global, args: &DuArgs) -> Result<(), Failure> {
     let counted = counted
         .await
         .unwrap_or_else(|_| Err(explain(given.as_os_str().as_bytes(), FsError::TimedOut)));
-    client.shutdown().await;
+    let _has_only_read = client.shutdown().await;
     print(global, &counted?, |out| {
         let mut rows = table::table(&["SIZE", "FILES", "DIRECTORIES", "CHANGED", "PATH"]);
         add_rows(&mut rows, out);

@@ -53,7 +53,7 @@ pub async fn run(global: &Global, args: &FeedArgs) -> Result<(), Failure> {
     });
     let begun = begun.await.unwrap_or_else(|_| Err(explain(args, &FsError::TimedOut.into())));
     // A watch needs no session, so nobody waits for this program when it is killed.
-    connection.client.shutdown().await;
+    let _has_only_read = connection.client.shutdown().await;
     let (watch, parent) = begun?;
     let mut directory = std::path::absolute(argument::from_root(&args.path).unwrap_or(&args.path))?;
     if parent.is_some() {

@@ -48,7 +48,7 @@ pub async fn run(global: &Global, args: &HoldArgs) -> Result<(), Failure> {
             Err(_) => Err(Failure::text(Kind::Unknown, format!("timed out waiting for {}", args.path.text()))),
         },
     };
-    connection.client.shutdown().await;
+    let _its_file_ends_anyway = connection.client.shutdown().await;
     std::process::exit(code?)
 }
 

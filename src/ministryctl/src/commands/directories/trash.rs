@@ -97,8 +97,9 @@ pub async fn run(global: &Global, command: &TrashCommand) -> Result<(), Failure>
         Ok::<_, Failure>(out)
     };
     let result = result.await;
-    connection.client.shutdown().await;
+    let ended = connection.client.shutdown().await;
     let out = result?;
+    ended.map_err(|error| anyhow!("the cluster has not confirmed the last changes: {error}"))?;
     print(global, &out, |out| page(out, action))?;
     match out.failed {
         0 => Ok(()),

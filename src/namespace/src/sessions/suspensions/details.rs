@@ -121,7 +121,8 @@ impl Records<'_> {
                 return Ok(true);
             }
         }
-        Ok(false)
+        // Nothing tells whose session that was, so this can report a loss too many.
+        Ok(self.read::<Epoch>(&self.keys.forgotten_late())? > Some(after))
     }
 
     /// Returns the inodes that an open session has locked, or may have changed without the log.
@@ -164,6 +165,24 @@ impl Work<'_> {
             used,
         };
         self.write(self.keys.suspension_details(session), &details);
+        Ok(())
+    }
+
+    /// Removes the details of a suspension. Its client must still learn that its unlogged writes may be lost.
+    pub(super) fn end_details(
+        &mut self,
+        session: SessionId,
+        of: Suspension,
+    ) -> Result<(), KvError> {
+        let Some(details) = self.records().suspension_details(session)? else { return Ok(()) };
+        self.state.delete(self.keys.suspension_details(session));
+        let key = self.keys.forgotten_late();
+        if !of.is_inherited
+            && self.records().level()? >= FeatureLevel::FORGOTTEN_LATE_SESSIONS
+            && details.late_in > self.records().read(&key)?
+        {
+            self.write(key, &details.late_in.unwrap_or_default());
+        }
         Ok(())
     }
 

@@ -224,6 +224,8 @@ kinds! {
     Claim = 0x3c, claim(session: SessionId, claim: &[u8]), Session;
     /// What feature level 4 adds to a suspension.
     SuspensionDetails = 0x3d, suspension_details(session: SessionId), Session;
+    /// The last reign that began without a session whose suspension has ended since, before its client returned.
+    ForgottenLate = 0x3e, forgotten_late(), Ministry;
     /// The last completed revival.
     Revived = 0x50, revived(), Ministry;
     /// The owner of an ephemeral dentry.

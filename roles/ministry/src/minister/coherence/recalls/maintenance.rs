@@ -97,7 +97,7 @@ impl Recalls {
         let mut fenced = futures::stream::iter(fences).buffer_unordered(CLEANUPS_AT_ONCE);
         while let Some(()) = fenced.try_next().await? {}
         if has_journal || !spared.is_empty() {
-            self.reign.disconnect(self.reign.sessions.clients(&[session])).await;
+            self.reign.disconnect(self.reign.sessions.clients(&[session])).await?;
         }
         self.log_end(session, None).await
     }

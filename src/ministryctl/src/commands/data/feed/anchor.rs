@@ -47,7 +47,7 @@ impl Anchor<'_> {
             Some(client.resolve(caller, inside.parent()?.as_os_str().as_bytes()).await)
         };
         let found = found.await;
-        client.shutdown().await;
+        let _has_only_read = client.shutdown().await;
         // A path that leads nowhere proves nothing either: its mount may be away.
         Some(found?.ok()?.inode != self.directory)
     }

@@ -1,0 +1,272 @@
+//! The record of lost changes. It alone decides which calls report a loss.
+//!
+//! It follows `errseq_t` of Linux. Each loss of data gets the next number of a clock, and each open file has a
+//! [`LossCursor`] with the numbers up to which it has been told. So each open file hears of a loss, whoever else has.
+//!
+//! | call | fails |
+//! |---|---|
+//! | `write` | once, for a loss since the open |
+//! | `close` | each time, until a `write` or `fsync` of that open file has failed. A child process closes inherited descriptors and ignores the result |
+//! | `fsync` | once for a loss since the open, and for an earlier one that no `write` or `fsync` has reported |
+//! | `fsync` of a directory, or of a file that is open only for reading | once after a loss of names, because a path may lead to an older file again |
+//! | a new name in a directory | once after a loss of names in that directory |
+//! | a sync of everything | once after any loss |
+//!
+//! # Invariants
+//!
+//! The record and the cursors are plain words, which a mount keeps in memory that outlives its process. A process can die
+//! between any two stores. That can cause a report too many, but never one too few.
+//!
+//! # Failure modes
+//!
+//! The record has a fixed size. An inode that is displaced from it passes its loss on to all inodes with the same hash.
+//! Its open files are still told, but the first `fsync` of any of these inodes takes the report that was due to a closed file.
+
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ministry_types::{FsError, InodeId};
+use parking_lot::Mutex;
+
+use self::table::{Due, Mark, Scope, Table};
+pub use self::table::{LOSS_RECORD_WORDS, inode_hash};
+
+/// What was lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// Acknowledged writes to a file, with the cause.
+    Data(InodeId, FsError),
+    /// Writes to a removed file. They concern only those who have it open.
+    RemovedData(InodeId, FsError),
+    /// Writes to files that are not known.
+    AnyData,
+    /// A change of an object that its open files do not rely on, such as its new name.
+    Object(InodeId),
+    /// Such changes of objects of which only the highest bits of the [`inode_hash`] are known.
+    ObjectsAlike(u64),
+    /// Changes of names, with their directory if that is known.
+    Names(Option<InodeId>),
+    /// Changes that concern no running program, or whose outcome is unknown.
+    Other,
+}
+
+/// The losses of one client.
+#[derive(Debug, Default)]
+pub(crate) struct LossRecord {
+    /// The memory of a mount, which replaces `own`.
+    kept: OnceLock<&'static [AtomicU64]>,
+    /// Allocated at the first loss.
+    own: OnceLock<Box<[AtomicU64]>>,
+    /// Guards the record and all cursors.
+    lock: Mutex<()>,
+    /// Number of losses in this process that concern the whole client.
+    events: AtomicU64,
+    /// Number of losses of names in this process.
+    losses_of_names: AtomicU64,
+}
+
+/// How far one open file has been told of losses.
+#[derive(Debug, Default)]
+pub(crate) struct LossCursor {
+    /// The memory of a mount, which replaces `own`.
+    kept: OnceLock<&'static AtomicU64>,
+    own: AtomicU64,
+}
+
+/// The numbers of the last losses that an open file need not report.
+#[derive(Debug, Clone, Copy)]
+struct Told {
+    to_writes: u32,
+    to_syncs: u32,
+}
+
+impl LossCursor {
+    fn word(&self) -> &AtomicU64 {
+        self.kept.get().copied().unwrap_or(&self.own)
+    }
+
+    fn get(&self) -> Told {
+        let word = self.word().load(Ordering::Acquire);
+        Told { to_writes: (word >> 32) as u32, to_syncs: word as u32 }
+    }
+
+    fn set(&self, Told { to_writes, to_syncs }: Told) {
+        self.word().store(u64::from(to_writes) << 32 | u64::from(to_syncs), Ordering::Release);
+    }
+
+    /// Moves the cursor of a file that was just opened to memory that outlives the process.
+    pub fn keep_in(&self, word: &'static AtomicU64) {
+        word.store(self.own.load(Ordering::Acquire), Ordering::Release);
+        self.resume_in(word);
+    }
+
+    /// Goes on with the cursor that an earlier process has left.
+    pub fn resume_in(&self, word: &'static AtomicU64) {
+        self.kept.get_or_init(|| word);
+    }
+}
+
+impl LossRecord {
+    /// Moves the record to memory that outlives the process, or goes on with the record there. No file may be open.
+    pub fn keep_in(&self, words: &'static [AtomicU64]) {
+        let _alone = self.lock.lock();
+        let earlier = self.table().map(|table| table.scope(Scope::Client)).unwrap_or_default();
+        let table = Table::new(self.kept.get_or_init(|| words));
+        table.set_scope(Scope::Client, table.scope(Scope::Client).merged(earlier));
+    }
+
+    fn table(&self) -> Option<Table<'_>> {
+        self.kept.get().copied().or(self.own.get().map(|own| &own[..])).map(Table::new)
+    }
+
+    fn clock(&self) -> u32 {
+        self.table().map_or(0, |table| table.clock())
+    }
+
+    /// Runs `report` on the table, unless nothing was lost after the number `since`.
+    fn report(
+        &self,
+        since: u32,
+        report: impl FnOnce(Table<'_>) -> Option<FsError>,
+    ) -> Result<(), FsError> {
+        let Some(table) = self.table().filter(|table| table.clock() > since) else { return Ok(()) };
+        let _alone = self.lock.lock();
+        report(table).map_or(Ok(()), Err)
+    }
+
+    /// Records a loss. The caller must do so before another call can see that nothing is left to send.
+    pub fn record(&self, loss: Loss) {
+        let _alone = self.lock.lock();
+        let allocate = || (0..LOSS_RECORD_WORDS).map(|_| AtomicU64::new(0)).collect();
+        let table = self.table().unwrap_or_else(|| Table::new(self.own.get_or_init(allocate)));
+        let number = table.next_number();
+        let cause = match loss {
+            Loss::Data(_, cause) | Loss::RemovedData(_, cause) => cause,
+            _ => FsError::Damaged,
+        };
+        let (of_data, of_object) =
+            (Mark::new(number, cause, Due::Sync), Mark::new(0, cause, Due::Sync));
+        match loss {
+            Loss::Data(inode, _) | Loss::RemovedData(inode, _) => table.add(inode, of_data),
+            Loss::AnyData => table.add_to_all(of_data),
+            Loss::Object(inode) => table.add(inode, of_object),
+            Loss::ObjectsAlike(hash) => table.add_to_alike(hash, of_object),
+            Loss::Names(directory) => {
+                directory.inspect(|inode| table.add(*inode, Mark::new(0, cause, Due::NewName)));
+                table.set_scope(Scope::Directories, of_object);
+                table.set_scope(Scope::Paths, of_object);
+                self.losses_of_names.fetch_add(1, Ordering::AcqRel);
+            }
+            Loss::Other => {}
+        }
+        if !matches!(loss, Loss::RemovedData(..)) {
+            table.set_scope(Scope::Client, of_object);
+            self.events.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns a number that grows with each loss which a sync of everything reports.
+    pub fn events(&self) -> u64 {
+        self.events.load(Ordering::Relaxed)
+    }
+
+    /// Returns a number that grows with each loss of names. A call that began before must not build on those names.
+    pub fn losses_of_names(&self) -> u64 {
+        self.losses_of_names.load(Ordering::Acquire)
+    }
+
+    /// Notes that a file was just created, so that no earlier loss is taken for its own.
+    pub fn note_creation(&self, inode: InodeId) {
+        if let Some(table) = self.table().filter(|table| table.clock() > 0) {
+            let _alone = self.lock.lock();
+            table.exempt(inode);
+        }
+    }
+
+    /// Returns the cursor of a file that is being opened.
+    pub fn open(&self) -> LossCursor {
+        let (cursor, now) = (LossCursor::default(), self.clock());
+        cursor.set(Told { to_writes: now, to_syncs: now });
+        cursor
+    }
+
+    /// Fails a write once after a loss. A program that went on would leave a gap in its file.
+    pub fn at_write(&self, inode: InodeId, cursor: &LossCursor) -> Result<(), FsError> {
+        self.report(cursor.get().to_writes, |table| {
+            let told = cursor.get();
+            cursor.set(Told { to_writes: table.clock(), ..told });
+            let cause = table.of(inode).cause_after(told.to_writes)?;
+            table.take_own(inode, Due::Sync);
+            Some(cause)
+        })
+    }
+
+    /// Fails as [`LossRecord::at_write`] would, and counts as telling nobody.
+    pub fn at_close(&self, inode: InodeId, cursor: &LossCursor) -> Result<(), FsError> {
+        let since = cursor.get().to_writes;
+        self.report(since, |table| table.of(inode).cause_after(since))
+    }
+
+    /// Fails an `fsync` once after a loss. `by_path`: the file may have been opened only for this, as by `sync FILE`.
+    pub fn at_sync(
+        &self,
+        inode: InodeId,
+        cursor: &LossCursor,
+        by_path: bool,
+    ) -> Result<(), FsError> {
+        self.report(0, |table| {
+            let since_open = table.of(inode).cause_after(cursor.get().to_syncs);
+            cursor.set(Told { to_writes: table.clock(), to_syncs: table.clock() });
+            let of_path = by_path.then(|| table.take_scope(Scope::Paths)).flatten();
+            since_open.or(table.take(inode, Due::Sync)).or(of_path)
+        })
+    }
+
+    /// Fails a rename once if its source has a loss that nobody was told of. The file must not replace a whole one.
+    pub fn at_replacement(&self, source: InodeId) -> Result<(), FsError> {
+        self.report(0, |table| table.take(source, Due::Sync))
+    }
+
+    /// Fails the `fsync` of a directory once after a loss. The lost names may be in any directory by now.
+    pub fn at_directory_sync(&self, directory: InodeId) -> Result<(), FsError> {
+        self.report(0, |table| {
+            table.take(directory, Due::Sync).or(table.take_scope(Scope::Directories))
+        })
+    }
+
+    /// Fails a new name once after a loss in its directory. Otherwise a program that creates many files there would not
+    /// notice that some are missing.
+    pub fn at_new_name(&self, directory: InodeId) -> Result<(), FsError> {
+        self.report(0, |table| table.take(directory, Due::NewName))
+    }
+
+    /// Fails a sync of everything once after any loss. That report also ends the suspicions of closed files.
+    pub fn at_sync_of_all(&self) -> Result<(), FsError> {
+        self.report(0, |table| {
+            let cause = table.take_scope(Scope::Client)?;
+            table.take_scope(Scope::Paths);
+            table.end_suspicions();
+            Some(cause)
+        })
+    }
+
+    /// Returns whether [`LossRecord::at_replacement`] would fail.
+    pub fn is_untold(&self, inode: InodeId) -> bool {
+        self.report(0, |table| table.of(inode).cause_if(Due::Sync)).is_err()
+    }
+
+    /// Returns whether an open file has a loss since its open that no `fsync` of it has reported.
+    pub fn is_due_at_sync(&self, inode: InodeId, cursor: &LossCursor) -> bool {
+        let since = cursor.get().to_syncs;
+        self.report(since, |table| table.of(inode).cause_after(since)).is_err()
+    }
+
+    /// Returns whether [`LossRecord::at_sync_of_all`] would fail.
+    pub fn is_due_at_sync_of_all(&self) -> bool {
+        self.report(0, |table| table.scope(Scope::Client).cause_if(Due::Sync)).is_err()
+    }
+}

@@ -1,0 +1,171 @@
+//! Compares the record with a model that gives each open file a list of what it is owed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+fn leak(words: usize) -> &'static [AtomicU64] {
+    Vec::from_iter((0..words).map(|_| AtomicU64::new(0))).leak()
+}
+
+/// An open file description, which its duplicates share.
+struct Open {
+    inode: InodeId,
+    word: &'static AtomicU64,
+    cursor: LossCursor,
+    owed_to_write: Option<FsError>,
+    owed_to_sync: Option<FsError>,
+}
+
+fn result(owed: Option<FsError>) -> Result<(), FsError> {
+    owed.map_or(Ok(()), Err)
+}
+
+/// A mount beside its model.
+struct Mount {
+    words: &'static [AtomicU64],
+    record: LossRecord,
+    descriptors: Vec<Arc<Mutex<Open>>>,
+    untold: BTreeMap<InodeId, FsError>,
+    owed_to_all: Option<FsError>,
+}
+
+impl Mount {
+    fn new() -> Mount {
+        let (words, record) = (leak(LOSS_RECORD_WORDS), LossRecord::default());
+        record.keep_in(words);
+        Mount { words, record, descriptors: Vec::new(), untold: BTreeMap::new(), owed_to_all: None }
+    }
+
+    fn open(&mut self, inode: InodeId) {
+        let (cursor, word) = (self.record.open(), &leak(1)[0]);
+        cursor.keep_in(word);
+        let open = Open { inode, word, cursor, owed_to_write: None, owed_to_sync: None };
+        self.descriptors.push(Arc::new(Mutex::new(open)));
+    }
+
+    fn lose(&mut self, inode: InodeId, cause: FsError) {
+        self.record.record(Loss::Data(inode, cause));
+        self.untold.insert(inode, cause);
+        self.owed_to_all = Some(cause);
+        for descriptor in &self.descriptors {
+            let mut open = descriptor.lock();
+            if open.inode == inode {
+                (open.owed_to_write, open.owed_to_sync) = (Some(cause), Some(cause));
+            }
+        }
+    }
+
+    /// A crash and an upgrade leave the same: only the words.
+    fn restart(&mut self) {
+        self.record = LossRecord::default();
+        self.record.keep_in(self.words);
+        for descriptor in &self.descriptors {
+            let mut open = descriptor.lock();
+            open.cursor = LossCursor::default();
+            open.cursor.resume_in(open.word);
+        }
+    }
+
+    /// Makes a call on a descriptor. Returns its result, and that of the model.
+    fn call(&mut self, at: usize, call: u32) -> [Result<(), FsError>; 2] {
+        let descriptor = Arc::clone(&self.descriptors[at]);
+        let open = &mut *descriptor.lock();
+        match call {
+            0 => {
+                let owed = open.owed_to_write.take();
+                owed.inspect(|_| _ = self.untold.remove(&open.inode));
+                [self.record.at_write(open.inode, &open.cursor), result(owed)]
+            }
+            1 => {
+                open.owed_to_write = None;
+                let owed = open.owed_to_sync.take().or(self.untold.remove(&open.inode));
+                [self.record.at_sync(open.inode, &open.cursor, false), result(owed)]
+            }
+            _ => {
+                self.descriptors.swap_remove(at);
+                [self.record.at_close(open.inode, &open.cursor), result(open.owed_to_write)]
+            }
+        }
+    }
+}
+
+#[test]
+fn each_call_reports_what_the_model_says() {
+    let mut reports = 0;
+    for seed in 0..100 {
+        let (mut mount, mut rng) = (Mount::new(), SmallRng::seed_from_u64(seed));
+        for step in 0..400 {
+            let inode = InodeId(rng.random_range(1..5));
+            let at = rng.random_range(0..mount.descriptors.len().max(1));
+            let [found, expected] = match rng.random_range(0..12) {
+                call @ 0..6 if !mount.descriptors.is_empty() => mount.call(at, call / 2),
+                6 => [mount.record.at_sync_of_all(), result(mount.owed_to_all.take())],
+                7 => [mount.record.at_replacement(inode), result(mount.untold.remove(&inode))],
+                other => {
+                    match other {
+                        8 => mount.lose(inode, [FsError::Damaged, FsError::NoSpace][step % 2]),
+                        9 => mount.restart(),
+                        10 => mount.descriptors.extend(mount.descriptors.get(at).cloned()),
+                        _ => mount.open(inode),
+                    }
+                    continue;
+                }
+            };
+            assert_eq!(found, expected, "seed {seed}, step {step}");
+            reports += usize::from(found.is_err());
+        }
+    }
+    assert!(reports > 1000, "{reports}");
+}
+
+#[test]
+fn each_open_file_is_told_although_the_record_overflows() {
+    let record = LossRecord::default();
+    let files = Vec::from_iter((1..100_000).map(|inode| (InodeId(inode), record.open())));
+    files.iter().for_each(|(inode, _)| record.record(Loss::Data(*inode, FsError::Damaged)));
+    for (inode, cursor) in &files {
+        assert!(record.at_close(*inode, cursor).is_err());
+        assert!(record.at_sync(*inode, cursor, false).is_err());
+        assert_eq!(record.at_sync(*inode, cursor, false), Ok(()));
+    }
+}
+
+#[test]
+fn lost_names_are_reported_once_to_each_kind_of_call() {
+    let (record, [directory, other, file]) = (LossRecord::default(), [1, 2, 3].map(InodeId));
+    let cursor = record.open();
+    record.record(Loss::Names(Some(directory)));
+    record.record(Loss::Object(file));
+    assert_eq!(record.at_write(file, &cursor).and(record.at_close(file, &cursor)), Ok(()));
+    assert_eq!(record.at_new_name(other).and(record.at_sync(other, &cursor, false)), Ok(()));
+    for expected in [Err(FsError::Damaged), Ok(())] {
+        assert_eq!(record.at_new_name(directory), expected);
+        assert_eq!(record.at_directory_sync(other), expected);
+        assert_eq!(record.at_sync(file, &cursor, false), expected);
+        assert_eq!(record.at_sync(other, &cursor, true), expected);
+        assert_eq!(record.at_sync_of_all(), expected);
+    }
+}
+
+#[test]
+fn a_loss_of_unknown_files_does_not_concern_later_ones() {
+    let (record, [old, new]) = (LossRecord::default(), [1, 2].map(InodeId));
+    record.record(Loss::AnyData);
+    record.note_creation(new);
+    assert_eq!([new, old].map(|of| record.at_replacement(of).is_ok()), [true, false]);
+    record.record(Loss::ObjectsAlike(inode_hash(new)));
+    assert_eq!([new, old].map(|of| record.at_replacement(of).is_ok()), [false, true]);
+}
+
+#[test]
+fn a_loss_from_before_the_mount_is_reported_by_it() {
+    let record = LossRecord::default();
+    record.record(Loss::Other);
+    record.keep_in(leak(LOSS_RECORD_WORDS));
+    assert_eq!([(); 2].map(|()| record.at_sync_of_all()), [Err(FsError::Damaged), Ok(())]);
+}

@@ -1,0 +1,282 @@
+//! With default options, a closed file survives the death of its mount, and a replaced one a power cut of all nodes.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
+
+use ministry_tests::hold::Hold;
+use ministry_tests::loop_disk::LoopDisk;
+use ministry_tests::mount::HOLD_POINTS;
+use ministry_tests::sizes::size;
+use ministry_tests::{Cluster, Plan, Program, tree, wait};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::GOING_ON;
+
+const FILES: u64 = 150;
+/// Inline, staged and streamed files.
+const SIZES: [usize; 6] = [100, 3_000, 20_000, 700, 90_000, 300_000];
+
+fn content(number: u64) -> Vec<u8> {
+    tree::bytes(number, SIZES[number as usize % SIZES.len()])
+}
+
+/// Three programs that note on the local disk what they were told.
+const PROGRAMS: &str = r#"
+    mkdir "$THERE"/{moved,unpacked,git}; git init -q "$THERE/git"
+    mv source/* "$THERE/moved" &
+    tar -xvf all.tar -C "$THERE/unpacked" > unpacked 2> tar-errors &
+    commit() {
+        echo "$1" >> list; git add list; git -c user.name=t -c user.email=t@localhost commit -qm "$1"
+    }
+    (cd "$THERE/git"; for n in $(seq 15); do commit "$n"; echo "$n"; done) > committed &
+    wait"#;
+
+/// Checks a round through another mount.
+fn assert_nothing_lost(local: &Path, there: &Path) {
+    for number in 0..FILES {
+        let name = number.to_string();
+        let found = fs::read(local.join("source").join(&name))
+            .or_else(|_| fs::read(there.join("moved").join(&name)));
+        assert!(found.is_ok_and(|found| found == content(number)), "mv has lost {name}");
+    }
+    // tar names a file before it unpacks it, and goes on after an error.
+    let errors = fs::read_to_string(local.join("tar-errors")).unwrap();
+    for name in fs::read_to_string(local.join("unpacked")).unwrap().lines() {
+        if !errors.contains(&format!("tar: {name}: ")) {
+            let found = fs::read(there.join("unpacked").join(name));
+            let whole = content(name.parse().unwrap());
+            assert!(found.is_ok_and(|found| found == whole), "tar has lost {name}: {errors}");
+        }
+    }
+    let committed = fs::read_to_string(local.join("committed")).unwrap();
+    let list = fs::read_to_string(there.join("git/list")).unwrap_or_default();
+    let lines = String::from_iter((1..=list.lines().count()).map(|line| format!("{line}\n")));
+    assert!(list == lines && list.starts_with(&committed), "{list:?} after {committed:?}");
+    if !committed.is_empty() {
+        let shown = Program::script("git fsck --no-dangling >&2; git show HEAD:list");
+        assert!(shown.dir(&there.join("git")).ok().starts_with(&committed));
+    }
+}
+
+/// Kills the serving process, or both, while the programs run.
+fn kill_during_programs(rounds: u64, kills_both: bool) {
+    let (mut cluster, mut rng) = (Cluster::light(2), SmallRng::seed_from_u64(rounds));
+    let (mut victim, local) = (1, cluster.scratch().join("local"));
+    for round in 0..rounds {
+        fs::create_dir_all(local.join("source")).unwrap();
+        let write =
+            |number: u64| fs::write(local.join(format!("source/{number}")), content(number));
+        (0..FILES).try_for_each(write).unwrap();
+        Program::script("cd source; tar -cf ../all.tar *").dir(&local).ok();
+        let [there, elsewhere] = [victim, 0].map(|of| cluster.mount(of).join(round.to_string()));
+        fs::create_dir(&there).unwrap();
+        let programs = Program::script(&format!("exec 2>errors{PROGRAMS}")).dir(&local);
+        let programs = programs.env("THERE", &there).within(3 * GOING_ON);
+        std::thread::scope(|scope| {
+            let running = scope.spawn(|| programs.run());
+            let left = rng.random_range(10..FILES as usize);
+            while fs::read_dir(local.join("source")).unwrap().count() > left {
+                assert!(!running.is_finished(), "{:?}", fs::read_to_string(local.join("errors")));
+                // Sleep: the pause between two looks.
+                sleep(Duration::from_millis(1));
+            }
+            let worker = cluster.mount_process(victim).process().id().to_string();
+            let holder = cluster.mount_process(victim).process().top_id().to_string();
+            Program::new("kill").arg("-KILL").args(kills_both.then_some(holder)).arg(worker).run();
+        });
+        if kills_both {
+            cluster.mount_process(victim).kill();
+            victim = cluster.mount_again(1);
+        } else {
+            // Its first call waits for the spool.
+            wait::until_true(GOING_ON, "the mount serves", || fs::read_dir(&there).is_ok());
+        }
+        assert_nothing_lost(&local, &elsewhere);
+        assert!(!cluster.mount(0).join(".ministry-unsent-0").exists(), "round {round}");
+        fs::remove_dir_all(&local).unwrap();
+        fs::remove_dir_all(elsewhere).unwrap();
+    }
+}
+
+#[test]
+fn no_closed_file_is_lost_when_the_serving_process_is_killed() {
+    kill_during_programs(size("MINISTRY_KILLS", 3, 200), false);
+}
+
+#[test]
+fn no_closed_file_is_lost_when_both_processes_are_killed() {
+    kill_during_programs(size("MINISTRY_KILLS", 2, 50), true);
+}
+
+fn spools(cluster: &Cluster) -> Vec<PathBuf> {
+    let entries = fs::read_dir(cluster.spools()).unwrap();
+    entries.map(|entry| entry.unwrap().path()).collect()
+}
+
+fn log_of(cluster: &mut Cluster, mount: usize) -> String {
+    fs::read_to_string(cluster.mount_process(mount).process().log()).unwrap()
+}
+
+const SECRET: &str = "what only the cluster may show";
+
+/// Kills a new mount whose spool has ten closed files in `/work`. Returns the number of the mount, and the spool.
+fn leave_a_spool(cluster: &mut Cluster) -> (usize, PathBuf) {
+    let before = spools(cluster);
+    let victim = cluster.add_mount_with(HOLD_POINTS);
+    let work = cluster.mount(victim).join("work");
+    fs::create_dir(&work).unwrap();
+    let mut journal = Hold::at(cluster.mount(victim), "journal");
+    (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+    journal.await_arrival();
+    cluster.mount_process(victim).kill();
+    (victim, spools(cluster).into_iter().find(|spool| !before.contains(spool)).unwrap())
+}
+
+fn whole_files(cluster: &Cluster) -> usize {
+    let read = |number: &u32| fs::read(cluster.mount(0).join(format!("work/{number}")));
+    (0..10).take_while(|number| read(number).is_ok_and(|found| found == SECRET.as_bytes())).count()
+}
+
+#[test]
+fn a_spool_is_private_and_waits_for_a_writable_mount_with_its_credentials() {
+    let mut cluster = Cluster::light(1);
+    let (victim, spool) = leave_a_spool(&mut cluster);
+    let modes = [&spool, &cluster.spools()].map(|path| fs::metadata(path).unwrap().mode() & 0o777);
+    assert_eq!((modes, fs::metadata(&spool).unwrap().len()), ([0o600, 0o700], 8 << 20));
+    assert!(!String::from_utf8_lossy(&fs::read(&spool).unwrap()).contains(SECRET));
+    let stranger = cluster.add_mount();
+    assert!(log_of(&mut cluster, stranger).contains("it needs the credentials of the client"));
+    let reader = cluster.mount_again_with(victim, "ro");
+    assert!(log_of(&mut cluster, reader).contains("this mount is read-only"));
+    assert_eq!(whole_files(&cluster), 0);
+    fs::write(cluster.mount(0).join("work/unrelated"), "").unwrap();
+    let heir = cluster.mount_again(victim);
+    assert_eq!(whole_files(&cluster), 10);
+    wait::until_true(GOING_ON, "the spool goes", || !spool.exists());
+    let before = spools(&cluster).len();
+    cluster.plain_ctl().arg("umount").arg(cluster.mount(heir)).ok();
+    wait::until_true(GOING_ON, "its own spool goes", || spools(&cluster).len() < before);
+}
+
+#[test]
+fn a_shortened_spool_gives_its_beginning_and_a_report() {
+    let mut cluster = Cluster::light(1);
+    let (victim, spool) = leave_a_spool(&mut cluster);
+    let used = fs::read(&spool).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64;
+    fs::File::options().write(true).open(&spool).unwrap().set_len(used.midpoint(4096)).unwrap();
+    let heir = cluster.mount_again(victim);
+    assert!((3..7).contains(&whole_files(&cluster)), "{}", whole_files(&cluster));
+    assert!(log_of(&mut cluster, heir).contains("the spool is cut short"));
+    let synced = cluster.plain_ctl().arg("sync").arg(cluster.mount(heir)).fails();
+    assert!(synced.err.contains("lost"), "{synced}");
+}
+
+#[test]
+fn a_step_of_a_spool_that_conflicts_is_saved() {
+    let mut cluster = Cluster::light(1);
+    let (victim, spool) = leave_a_spool(&mut cluster);
+    fs::write(cluster.mount(0).join("work/4"), "newer").unwrap();
+    cluster.mount_again(victim);
+    wait::until_true(GOING_ON, "the spool goes", || !spool.exists());
+    assert_eq!(fs::read_to_string(cluster.mount(0).join("work/4")).unwrap(), "newer");
+    let saved = Program::script("cat .ministry-unsent-*/*/*-?").dir(cluster.mount(0)).ok();
+    assert_eq!((whole_files(&cluster), saved), (4, SECRET.repeat(6)));
+}
+
+#[test]
+fn a_mount_without_a_spool_sends_a_file_before_its_close_returns() {
+    let mut cluster = Cluster::light(1);
+    let victim = cluster.add_mount_with("spool=/proc/nowhere");
+    assert!(log_of(&mut cluster, victim).contains("this mount has no spool"));
+    let work = cluster.mount(victim).join("work");
+    fs::create_dir(&work).unwrap();
+    (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+    cluster.mount_process(victim).kill();
+    assert_eq!(whole_files(&cluster), 10);
+}
+
+fn on_loop_disks() -> Cluster {
+    let cluster = Cluster::with(Plan { nodes: 3, mounts: 0, loop_disks: true, ..Plan::default() });
+    cluster.wait_until_healthy();
+    cluster
+}
+
+/// The mounts live on.
+fn cut_power(cluster: &mut Cluster) {
+    cluster.disks().iter().for_each(LoopDisk::fail);
+    cluster.kill_all(false);
+    cluster.disks().iter().for_each(LoopDisk::recover);
+    cluster.start_all();
+}
+
+#[test]
+fn after_a_power_cut_a_replaced_file_is_old_or_new_and_after_an_unmount_it_is_new() {
+    let (mut cluster, mut rng) = (on_loop_disks(), SmallRng::seed_from_u64(1));
+    let reader = cluster.add_mount_with("cache=none");
+    for round in 0..size("MINISTRY_ROUNDS", 2, 50) {
+        // Nothing is synced in the background, so that only the rename or the unmount can do it.
+        let writer = cluster.add_mount_with(HOLD_POINTS);
+        let (top, unmounts) = (cluster.mount(writer).to_owned(), round % 2 == 1);
+        let background = Hold::at(&top, "closed-files");
+        fs::create_dir(top.join(format!("own-{round}"))).unwrap();
+        // Nobody can have the root for itself.
+        let places = [format!("own-{round}/file"), format!("shared-{round}")];
+        let names = Vec::from_iter((0..12).map(|at| format!("{}-{at}", places[at / 6])));
+        let version = |at: usize, version: u64| tree::bytes(version, SIZES[at % SIZES.len()]);
+        for (at, name) in names.iter().enumerate() {
+            let mut file = fs::File::create(top.join(name)).unwrap();
+            file.write_all(&version(at, 1)).and_then(|()| file.sync_all()).unwrap();
+        }
+        for (at, name) in names.iter().enumerate() {
+            fs::write(top.join(format!("{name}.new")), version(at, 2)).unwrap();
+            fs::rename(top.join(format!("{name}.new")), top.join(name)).unwrap();
+        }
+        let plain = format!("plain-{round}");
+        if unmounts {
+            fs::write(top.join(&plain), content(5)).unwrap();
+            cluster.unmount_last();
+        } else {
+            // Sleep: the journal is logged at some time within it.
+            sleep(Duration::from_millis(rng.random_range(0..300)));
+        }
+        cut_power(&mut cluster);
+        drop(background);
+        for (at, name) in names.iter().enumerate() {
+            let found = fs::read(cluster.mount(reader).join(name)).unwrap();
+            let is_old = !unmounts && found == version(at, 1);
+            assert!(is_old || found == version(at, 2), "round {round}: {name}");
+        }
+        assert!(!unmounts || fs::read(cluster.mount(reader).join(plain)).unwrap() == content(5));
+        if !unmounts {
+            cluster.unmount_last();
+        }
+    }
+}
+
+#[test]
+fn a_closed_file_is_synced_soon_and_its_loss_fails_a_sync_or_a_replacing_rename() {
+    let mut cluster = on_loop_disks();
+    let writer = cluster.add_mount_with(HOLD_POINTS);
+    let path = |cluster: &Cluster, name: &str| cluster.mount(writer).join(name);
+    let syncs = |cluster: &Cluster| cluster.metric_sum(SYNCS);
+    const SYNCS: &str = "ministry_storekeeper_request_seconds_count{action=\"sync\"}";
+    let before = syncs(&cluster);
+    fs::write(path(&cluster, "old"), content(5)).unwrap();
+    wait::until_true(GOING_ON, "all members sync it", || syncs(&cluster) >= before + 3.0);
+    let background = Hold::at(cluster.mount(writer), "closed-files");
+    for name in ["synced", "renamed"] {
+        fs::write(path(&cluster, name), content(11)).unwrap();
+    }
+    cut_power(&mut cluster);
+    let sync = |name| fs::File::open(path(&cluster, name)).unwrap().sync_all();
+    assert_eq!(sync("synced").unwrap_err().raw_os_error(), Some(libc::EIO));
+    let renamed = fs::rename(path(&cluster, "renamed"), path(&cluster, "old"));
+    assert_eq!(renamed.unwrap_err().raw_os_error(), Some(libc::EIO));
+    drop(background);
+    assert!(sync("old").is_ok() && fs::read(path(&cluster, "old")).unwrap() == content(5));
+}
