@@ -5,7 +5,7 @@
 //!
 //! | call | fails |
 //! |---|---|
-//! | `write` | once, for a loss since the open |
+//! | `write` | once, for a certain loss since the open |
 //! | `close` | each time, until a `write` or `fsync` of that open file has failed. A child process closes inherited descriptors and ignores the result |
 //! | `fsync` | once for a loss since the open, and for an earlier one that no `write` or `fsync` has reported |
 //! | `fsync` of a directory, or of a file that is open only for reading | once after a loss of names, because a path may lead to an older file again |
@@ -42,7 +42,9 @@ pub enum Loss {
     Data(InodeId, FsError),
     /// Writes to a removed file. They concern only those who have it open.
     RemovedData(InodeId, FsError),
-    /// Writes to files that are not known.
+    /// Unsynced writes to a file, perhaps: all their replicas have failed.
+    Unsynced(InodeId),
+    /// Writes to files that are not known, perhaps.
     AnyData,
     /// A change of an object that its open files do not rely on, such as its new name.
     Object(InodeId),
@@ -151,7 +153,10 @@ impl LossRecord {
         let (of_data, of_object) =
             (Mark::new(number, cause, Due::Sync), Mark::new(0, cause, Due::Sync));
         match loss {
-            Loss::Data(inode, _) | Loss::RemovedData(inode, _) => table.add(inode, of_data),
+            Loss::Data(inode, _) | Loss::RemovedData(inode, _) => {
+                table.add(inode, of_data.certain())
+            }
+            Loss::Unsynced(inode) => table.add(inode, of_data),
             Loss::AnyData => table.add_to_all(of_data),
             Loss::Object(inode) => table.add(inode, of_object),
             Loss::ObjectsAlike(hash) => table.add_to_alike(hash, of_object),
@@ -194,18 +199,22 @@ impl LossRecord {
         cursor
     }
 
-    /// Fails a write once after a loss. A program that went on would leave a gap in its file.
+    /// Fails a write once after a certain loss. A program that went on would leave a gap in its file.
     pub fn at_write(&self, inode: InodeId, cursor: &LossCursor) -> Result<(), FsError> {
         self.report(cursor.get().to_writes, |table| {
-            let told = cursor.get();
+            let (told, mark) = (cursor.get(), table.of(inode));
+            let cause = mark.cause_after(told.to_writes);
+            if cause.is_some() && !mark.is_certain {
+                return None;
+            }
             cursor.set(Told { to_writes: table.clock(), ..told });
-            let cause = table.of(inode).cause_after(told.to_writes)?;
+            let cause = cause?;
             table.take_own(inode, Due::Sync);
             Some(cause)
         })
     }
 
-    /// Fails as [`LossRecord::at_write`] would, and counts as telling nobody.
+    /// Fails after a loss that no write or `fsync` of an open file has reported. It counts as telling nobody.
     pub fn at_close(&self, inode: InodeId, cursor: &LossCursor) -> Result<(), FsError> {
         let since = cursor.get().to_writes;
         self.report(since, |table| table.of(inode).cause_after(since))

@@ -50,29 +50,44 @@ pub(super) struct Mark {
     due: u8,
     /// The inode is newer than the common mark of its set.
     is_new: bool,
+    /// Data is lost for certain, and not only perhaps.
+    pub is_certain: bool,
 }
 
 impl Mark {
     pub fn new(number: u32, cause: FsError, due: Due) -> Mark {
         let cause = encoding::encode_after(Vec::new(), &cause)[0];
-        Mark { number, cause, due: due as u8, is_new: false }
+        Mark { number, cause, due: due as u8, ..Mark::default() }
+    }
+
+    /// Returns the same loss as a certain one.
+    pub fn certain(self) -> Mark {
+        Mark { is_certain: true, ..self }
     }
 
     fn load(word: &AtomicU64) -> Mark {
         let word = word.load(Ordering::Acquire);
-        let [due, cause, is_new, ..] = word.to_le_bytes();
-        Mark { number: (word >> 32) as u32, cause, due, is_new: is_new > 0 }
+        let [due, cause, is_new, is_certain, ..] = word.to_le_bytes();
+        Mark {
+            number: (word >> 32) as u32,
+            cause,
+            due,
+            is_new: is_new > 0,
+            is_certain: is_certain > 0,
+        }
     }
 
     fn store(self, word: &AtomicU64) {
-        let low = u64::from(self.is_new) << 16 | u64::from(self.cause) << 8 | u64::from(self.due);
+        let low = [self.due, self.cause, self.is_new.into(), self.is_certain.into()];
+        let low = u64::from(u32::from_le_bytes(low));
         word.store(u64::from(self.number) << 32 | low, Ordering::Release);
     }
 
     /// Returns a mark that reports all that either reports.
     pub fn merged(self, other: Mark) -> Mark {
         let newer = if (other.number, other.due) > (self.number, self.due) { other } else { self };
-        Mark { due: self.due | other.due, is_new: self.is_new, ..newer }
+        let (due, is_certain) = (self.due | other.due, self.is_certain || other.is_certain);
+        Mark { due, is_certain, is_new: self.is_new, ..newer }
     }
 
     fn cause(self) -> FsError {

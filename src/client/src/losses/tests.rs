@@ -153,6 +153,17 @@ fn lost_names_are_reported_once_to_each_kind_of_call() {
 }
 
 #[test]
+fn a_possible_loss_stops_no_writer() {
+    let (record, file) = (LossRecord::default(), InodeId(1));
+    let cursor = record.open();
+    record.record(Loss::Unsynced(file));
+    assert_eq!(record.at_write(file, &cursor), Ok(()));
+    assert!(
+        record.at_close(file, &cursor).is_err() && record.at_sync(file, &cursor, false).is_err()
+    );
+}
+
+#[test]
 fn a_loss_of_unknown_files_does_not_concern_later_ones() {
     let (record, [old, new]) = (LossRecord::default(), [1, 2].map(InodeId));
     record.record(Loss::AnyData);

@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use ministry_types::{Epoch, FsError, GroupRange, InodeId, ObjectId, ShardId};
+use ministry_types::{Epoch, GroupRange, InodeId, ObjectId, ShardId};
 
 use crate::losses::Loss;
 
@@ -142,7 +142,7 @@ impl UnsyncedObjects {
         }
         is_late.then_some(match scope {
             Scope::Group(_) => Loss::AnyData,
-            Scope::Object(inode, _) => Loss::Data(inode, FsError::Damaged),
+            Scope::Object(inode, _) => Loss::Unsynced(inode),
         })
     }
 
@@ -187,7 +187,7 @@ mod tests {
         unsynced.changed(object(7), GROUP, Epoch(2));
         let covered = unsynced.changes();
         unsynced.changed(object(7), GROUP, Epoch(5));
-        let loss = Loss::Data(InodeId(7), FsError::Damaged);
+        let loss = Loss::Unsynced(InodeId(7));
         assert_eq!(unsynced.synced(scope, Epoch(5), covered), Some(loss));
         assert!(unsynced.has(InodeId(7)), "the second change is not covered");
         assert_eq!(unsynced.synced(scope, Epoch(5), unsynced.changes()), None);
