@@ -88,6 +88,8 @@ struct State {
     pages: Option<Timestamp>,
     /// The kernel's size is at least this.
     least_size: u64,
+    /// It was at least this when the present write began. A correction can raise the size while that is on its way.
+    size_at_write: u64,
     /// The kernel's size, unless it has ignored a reply.
     told_size: u64,
     transfers: Transfers,
@@ -115,6 +117,11 @@ impl State {
     fn is_stale(&self, now: &Attributes, coverage: Coverage) -> bool {
         (self.poll.is_some() || coverage != Coverage::Leased)
             && self.pages.is_some_and(|ctime| ctime != now.ctime)
+    }
+
+    fn lower(&mut self, size: u64) {
+        self.least_size = self.least_size.min(size);
+        self.size_at_write = self.size_at_write.min(size);
     }
 
     fn extend(&mut self, size: u64) {
@@ -148,7 +155,7 @@ impl KernelFile {
         let replies = ReplyFilter::new(told);
         let mut state =
             State { pages, least_size: size, told_size: size, replies, ..State::default() };
-        state.stall.own_ctime = pages;
+        (state.size_at_write, state.stall.own_ctime) = (size, pages);
         KernelFile {
             inode,
             context,
@@ -198,8 +205,10 @@ impl KernelFile {
         let is_busy = !state.transfers.is_empty() || state.ended < state.requested;
         let withheld = state.replies.judge(now, sizes, is_busy);
         let voids = has_pages && withheld != Withheld::Nothing;
-        state.least_size = if voids { state.least_size } else { state.least_size.min(now.size) };
-        state.told_size = if voids { state.told_size } else { now.size };
+        if !voids {
+            state.lower(now.size);
+            state.told_size = now.size;
+        }
         drop(state);
         if voids {
             self.context.kernel.get().inspect(|kernel| kernel.void_replies(self.inode));
@@ -218,7 +227,7 @@ impl KernelFile {
     pub fn ends_by(&self, end: u64) -> bool {
         self.appends.lower(end);
         let mut state = self.state.lock();
-        state.least_size = state.least_size.min(end);
+        state.lower(end);
         state.told_size > end
     }
 
@@ -226,12 +235,14 @@ impl KernelFile {
     pub fn extended(&self, end: u64) {
         let mut state = self.state.lock();
         state.extend(end);
+        // The kernel begins no append before this change has ended.
+        state.size_at_write = state.size_at_write.max(end);
         state.was_used = true;
     }
 
-    /// Returns whether the kernel's size may be this one.
+    /// Returns whether the kernel's size may have been this one when the present write began.
     pub fn may_end_at(&self, size: u64) -> bool {
-        self.state.lock().least_size <= size
+        self.state.lock().size_at_write <= size
     }
 
     /// Records a read up to `end`. Returns whether that reaches the kernel's size.

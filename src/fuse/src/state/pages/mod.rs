@@ -242,7 +242,7 @@ impl Pages {
         file.revalidate(Occasion::Unasked).await;
     }
 
-    /// Returns whether the kernel's size of an open file may be this one.
+    /// Returns whether the kernel's size of an open file may have been this one when the present write began.
     pub(crate) fn may_end_at(&self, inode: InodeId, size: u64) -> bool {
         self.find(inode).is_some_and(|file| file.may_end_at(size))
     }
