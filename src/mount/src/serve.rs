@@ -244,7 +244,15 @@ async fn wait(
 
 /// Makes the last changes of a mount that has ended durable, for the time of an operation.
 async fn sync_rest(client: &Client) -> Outcome {
-    match client.sync_all().await {
+    let synced = tokio::select! {
+        biased;
+        synced = client.sync_all() => synced,
+        () = client.until_refused() => {
+            tracing::error!("the last changes cannot be sent: the certificate is revoked or has expired");
+            return Outcome::Lost;
+        }
+    };
+    match synced {
         Ok(()) => Outcome::Sent,
         Err(error) => {
             tracing::error!(%error, "not all changes have reached the cluster");

@@ -50,7 +50,7 @@ impl Held {
             let _or_the_next_mount_does = std::fs::remove_file(self.path);
         } else {
             tracing::warn!(spool = %self.path.text(),
-                "changes stay in the spool; the next mount of this directory here sends them");
+                "changes stay in the spool; only a mount of this directory with the same credentials can send them");
         }
     }
 }

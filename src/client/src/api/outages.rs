@@ -6,6 +6,7 @@ mod pieces;
 
 use std::collections::BTreeMap;
 use std::mem::DropGuard;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ministry_types::{Caller, FsError, InodeId};
@@ -37,6 +38,18 @@ impl Client {
     #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.core.sessions.ministries.is_refused()
+    }
+
+    /// Completes when the nodes refuse this client, but not within the first seconds. Cancel safe.
+    #[doc(hidden)]
+    pub async fn until_refused(&self) {
+        const BETWEEN_LOOKS: Duration = Duration::from_secs(5);
+        loop {
+            tokio::time::sleep(BETWEEN_LOOKS).await;
+            if self.is_refused() {
+                return;
+            }
+        }
     }
 
     /// Runs some work. If `is_hard`, its calls wait for the cluster without a time limit. Tasks that it starts do not.

@@ -26,7 +26,7 @@ use ministry_client::{Client, hold_points, trace};
 use ministry_types::operations::Entry;
 use ministry_types::{Attributes, FileKind, FsError, InodeId, limits};
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::adapter::Adapter;
 use crate::adapter::locks::Asked;
@@ -98,16 +98,6 @@ struct Limits {
 
 /// The failure of the requests of a mount whose certificate is revoked or has expired.
 const REFUSED: Failure = Failure::Fs(FsError::PermissionDenied);
-
-/// Completes after some time, when the nodes refuse this mount. A hard mount waits only for outages.
-async fn refused(client: &Client) {
-    loop {
-        sleep(TIMEOUT_STEP).await;
-        if client.is_refused() {
-            return;
-        }
-    }
-}
 
 impl Limits {
     /// Completes with the failure of a request that has waited too long, or whose process has died.
@@ -481,7 +471,7 @@ impl MinistryFilesystem {
                 biased;
                 result = work.as_mut() => Some(result),
                 () = waiting.killed(call.thread) => None,
-                () = refused(&adapter.client) => Some(Err(REFUSED)),
+                () = adapter.client.until_refused() => Some(Err(REFUSED)),
             };
             let result = match ended {
                 Some(result) => result,
