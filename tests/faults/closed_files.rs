@@ -189,6 +189,25 @@ fn a_step_of_a_spool_that_conflicts_is_saved() {
 }
 
 #[test]
+fn a_spool_from_before_a_revival_is_kept_and_never_applied() {
+    let mut cluster = Cluster::light(1);
+    cluster.wait_until_healthy();
+    let (victim, spool) = leave_a_spool(&mut cluster);
+    let before = fs::read(&spool).unwrap();
+    cluster.kill_all(false);
+    cluster.spawn_node(2);
+    wait::until_true(3 * GOING_ON, "the doctor names the command", || {
+        cluster.ctl(&["doctor"]).run().out.contains("revive --dry-run")
+    });
+    cluster.ctl(&["revive", "--yes", cluster.id(0), cluster.id(1)]).within(3 * GOING_ON).ok();
+    let heir = cluster.mount_again(victim);
+    assert!(log_of(&mut cluster, heir).contains("from before the cluster was revived"));
+    cluster.unmount_last();
+    assert_eq!(whole_files(&cluster), 0);
+    assert!(fs::read(&spool).unwrap() == before);
+}
+
+#[test]
 fn a_mount_without_a_spool_sends_a_file_before_its_close_returns() {
     let mut cluster = Cluster::light(1);
     let victim = cluster.add_mount_with("spool=/proc/nowhere");

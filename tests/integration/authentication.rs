@@ -166,6 +166,7 @@ fn the_certificates_of_another_cluster_are_refused_by_both_ends() {
 #[test]
 fn what_is_not_tls_is_refused_and_disturbs_nobody() {
     let cluster = small();
+    cluster.wait_until_healthy();
     let address = cluster.ports().node(0);
     for request in [&b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..], &[0; 2_000], &[0xFF; 5], b"\n"] {
         let mut stream = TcpStream::connect(&address).unwrap();

@@ -3,12 +3,15 @@
 use std::fs::{self, File};
 use std::io::IoSlice;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_client::{Caching, Caller, Client, InodeId, Loss, NewObject};
 use ministry_fuse::connection::Connection;
 use ministry_fuse::{Mount, MountOptions, Standby};
+use ministry_tests::hold::Hold;
+use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::{Cluster, Program, cluster, needs};
 use rustix::io::ReadWriteFlags;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
@@ -30,6 +33,34 @@ fn appends_with_a_flag_keep_those_of_another_mount() {
     }
     let found = fs::read_to_string(cluster.mount(0).join("log")).unwrap();
     assert!(found == String::from_iter((0..200).map(record)), "{} bytes", found.len());
+}
+
+#[test]
+fn appends_with_a_flag_are_kept_while_other_programs_watch_the_size() {
+    const RECORDS: usize = 600;
+    let cluster = Cluster::light(2);
+    let paths = [0, 1].map(|mount| cluster.mount(mount).join("log"));
+    fs::write(&paths[0], "").unwrap();
+    let append = |path: &PathBuf| {
+        let file = File::options().write(true).open(path).unwrap();
+        for _ in 0..RECORDS {
+            let record = [IoSlice::new(b"a record\n")];
+            rustix::io::pwritev2(&file, &record, 0, ReadWriteFlags::APPEND).unwrap();
+        }
+    };
+    std::thread::scope(|scope| {
+        for path in &paths {
+            let writer = scope.spawn(|| append(path));
+            scope.spawn(move || {
+                while !writer.is_finished() {
+                    fs::metadata(path).unwrap();
+                    // Sleep: the pause of a program like `tail -f`.
+                    std::thread::sleep(Duration::from_micros(500));
+                }
+            });
+        }
+    });
+    assert_eq!(fs::read_to_string(&paths[0]).unwrap().lines().count(), 2 * RECORDS);
 }
 
 #[test]
@@ -55,16 +86,36 @@ fn an_asynchronous_write_with_a_bad_address_keeps_the_append_of_another_mount() 
     assert_eq!(fs::read(&there).unwrap().len(), 8192, "a real truncation has its effect");
 }
 
-#[test]
-fn the_calls_of_a_revoked_mount_fail_although_it_is_hard() {
-    let cluster = Cluster::light(1);
-    let file = File::create(cluster.mount(0).join("file")).unwrap();
-    let identity = cluster.top().join("clients/client-0");
+fn revoke(cluster: &Cluster, mount: usize) {
+    let identity = cluster.top().join(format!("clients/client-{mount}"));
     let identity = ministry_transport::Identity::load(&identity, ministry_transport::Role::Client);
     let ministry_transport::Subject::Client(id) = identity.unwrap().peer().subject else {
         panic!("it is a client");
     };
     cluster.ctl(&["client", "revoke", &id.to_string()]).ok();
+}
+
+#[test]
+fn the_unmount_of_a_revoked_mount_reports_its_unsent_changes_and_waits_for_nothing() {
+    let mut cluster = Cluster::light(0);
+    let mount = cluster.add_mount_with(HOLD_POINTS);
+    let top = cluster.mount(mount).to_owned();
+    fs::create_dir(top.join("work")).unwrap();
+    let mut journal = Hold::at(&top, "journal");
+    fs::write(top.join("work/file"), "unsent").unwrap();
+    journal.await_arrival();
+    revoke(&cluster, mount);
+    let ended = cluster.plain_ctl().arg("umount").arg(&top).within(2 * MINUTE).fails();
+    assert!(ended.err.contains("some of its changes may be lost"), "{ended}");
+    let log = fs::read_to_string(cluster.mount_process(mount).process().log()).unwrap();
+    assert!(log.contains("the certificate is revoked or has expired"), "{log}");
+}
+
+#[test]
+fn the_calls_of_a_revoked_mount_fail_although_it_is_hard() {
+    let cluster = Cluster::light(1);
+    let file = File::create(cluster.mount(0).join("file")).unwrap();
+    revoke(&cluster, 0);
     let script = r#"
         n=0; while mkdir "$A/new-$n"; do n=$((n + 1)); done
         fails_with 'Permission denied' mkdir "$A/last""#;

@@ -34,7 +34,7 @@ files, locks and listings under way stay valid. A program can notice a split in 
 * Calls pause shortly while their inodes move.
 * A rename, link or removal that involves two ministries is slower.
 * Processes that wait for each other's locks on files of different ministries get no `EDEADLK` (`lock-11`). They wait.
-* A mount that dies loses the last of its [unsynced changes](durability.md) in each ministry. So a later change in one
+* A client machine that loses power loses the last of its [unsynced changes](durability.md) in each ministry. So a later change in one
   ministry can survive an earlier change in another.
 
 `ministryctl ministry pin` exempts a ministry from automatic splits.

@@ -17,6 +17,7 @@ use ministry_types::volumes::VolumeId;
 use rand::seq::IndexedRandom;
 
 pub use self::actions::Action;
+pub use self::actions::mounts::REPLAYED;
 use self::actions::{
     cluster, cold, coordination, data, feed, mirror, mounts, names, snapshots, trash, volumes,
 };

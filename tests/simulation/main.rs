@@ -51,6 +51,7 @@ mod right_copies;
 mod run;
 mod scenarios;
 mod shelf;
+mod spool_file;
 mod straggler;
 mod tier;
 mod trace;
@@ -942,6 +943,7 @@ fn generated_actions_agree_with_the_model() {
         let missed =
             Vec::from_iter(Action::ALL.iter().filter(|of| !sum.contains_key(&*of.coverage())));
         assert!(missed.is_empty(), "no seed has carried out these actions: {missed:?}");
+        assert!(sum.contains_key(generator::REPLAYED), "no crash has left steps");
         assert!(sum["reads at slaves"] > 0, "no reads have spread over the replicas");
     }
 }

@@ -1,11 +1,13 @@
-//! Actions that take nodes away, and end when the cluster has healed.
+//! Actions that take nodes or a mount's process away, and end when all has healed.
 
+use std::fs;
 use std::time::Duration;
 
+use ministry_tests::{Program, tree, wait};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::scene::{NODES, SURVIVOR, Scene};
+use super::scene::{NODES, PATIENCE, SURVIVOR, Scene};
 
 pub fn kill(scene: &Scene, random: &mut SmallRng) -> bool {
     let mut cluster = scene.cluster.lock();
@@ -44,5 +46,29 @@ pub fn outage(scene: &Scene, random: &mut SmallRng) -> bool {
     (0..NODES).for_each(|node| cluster.resume_node(node));
     cluster.wait_until_healthy();
     scene.note("healthy");
+    true
+}
+
+/// The serving process of one more mount is killed just after it has closed many files.
+pub fn crash_mount(scene: &Scene, random: &mut SmallRng) -> bool {
+    let mut cluster = scene.cluster.lock();
+    let victim = cluster.add_mount();
+    let worker = cluster.mount_process(victim).process().id().to_string();
+    let [there, elsewhere] =
+        [cluster.mount(victim), scene.any_mount(random)].map(|top| top.join("crashed"));
+    let content = |number: u64| tree::bytes(number, [100, 3_000, 20_000][number as usize % 3]);
+    let files = 0..random.random_range(50..300);
+    fs::create_dir(&there).unwrap();
+    for number in files.clone() {
+        fs::write(there.join(number.to_string()), content(number)).unwrap();
+    }
+    scene.note("killing the serving process of a mount");
+    Program::new("kill").arg("-KILL").arg(worker).ok();
+    wait::until_true(PATIENCE, "the mount serves", || fs::read_dir(&there).is_ok());
+    for number in files {
+        assert!(fs::read(elsewhere.join(number.to_string())).unwrap() == content(number));
+    }
+    fs::remove_dir_all(elsewhere).unwrap();
+    cluster.unmount_last();
     true
 }

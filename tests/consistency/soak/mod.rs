@@ -90,6 +90,7 @@ const LANES: &[Lane] = &[
             ("kill", 3, faults::kill),
             ("pause", 1, faults::pause),
             ("outage", 1, faults::outage),
+            ("mount crash", 1, faults::crash_mount),
         ],
     },
 ];

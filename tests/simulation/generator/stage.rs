@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use ministry_client::spool::OpenedSpool;
 use ministry_client::{Caching, Client, Cursor, FileHandle, NewObject, OpenFlags};
 use ministry_storage::MemoryDisk;
 use ministry_transport::Subject;
@@ -22,6 +23,7 @@ use crate::faults::Faults;
 use crate::network::HostId;
 use crate::operator::Operator;
 use crate::run::Run;
+use crate::spool_file::SpoolFile;
 use crate::trace;
 use crate::world::node_count;
 
@@ -43,6 +45,8 @@ pub struct Mount {
     pub host: HostId,
     pub client: Option<Client>,
     pub grant: Grant,
+    /// `None`: it is a program with the Rust API.
+    pub spool: Option<SpoolFile>,
     has_unsynced: bool,
     synced_at: u64,
 }
@@ -137,8 +141,31 @@ impl<'a> Stage<'a> {
         Some(stage)
     }
 
-    /// Starts a mount on a new host.
+    /// Starts a mount on a new host. Most have a spool.
     pub fn connect(&mut self, mount: usize) -> Option<()> {
+        self.start_process(mount)?;
+        self.mounts[mount].spool = None;
+        if mount < MOUNTS && !self.one_in(4) {
+            let file = SpoolFile::new(0.0, SmallRng::from_rng(&mut self.rng));
+            let client = self.mounts[mount].client.as_ref()?;
+            let opened = file.create(client, client_id(mount), self.rng.random());
+            self.mounts[mount].spool = Some(file);
+            self.must(Actor::root_at(mount), |client, _| async move {
+                client.use_spool(Some(opened));
+                Ok(())
+            })?;
+        }
+        Some(())
+    }
+
+    /// Opens the spool of a mount for its newest process.
+    pub fn open_spool(&mut self, mount: usize) -> Option<OpenedSpool> {
+        let Mount { client, spool, .. } = &self.mounts[mount];
+        Some(spool.as_ref()?.open(client.as_ref()?, client_id(mount), self.rng.random()))
+    }
+
+    /// Starts a process of a mount on a new host. It has not opened a spool yet.
+    pub fn start_process(&mut self, mount: usize) -> Option<()> {
         let is_operator = mount == Actor::OPERATOR.mount;
         let cache = self.one_of([Caching::Full, Caching::Full, Caching::Read, Caching::None]);
         let (subject, cache) = match is_operator {

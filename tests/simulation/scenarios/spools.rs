@@ -3,14 +3,12 @@
 //! The victim writes numbered files, renames each, and then appends its number to a log. So the log tells how far its
 //! journal was applied, and shows each step that was applied twice.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use ministry_client::spool::{SPOOL_BYTES, Spool, SpoolMemory, SpoolOwner};
 use ministry_client::{Caching, Client, OpenFlags, RenameMode};
 use ministry_transport::Subject;
 use ministry_types::{ClientId, FsError, InodeId, MinistryId};
@@ -23,61 +21,13 @@ use super::programs::{self, minister, mkdir, until_working};
 use crate::clients::{WorldClock, connect_by, list_all, me};
 use crate::network::HostId;
 use crate::run::Run;
+use crate::spool_file::SpoolFile;
 use crate::trace;
 
 const ROUNDS: u8 = 12;
-const PAGE: usize = 4096;
 const RIVAL: &[u8] = b"rival";
 const SAVED: &str = "steps were saved";
 const REPLAYED: &str = "steps were left in a spool";
-
-/// A mapped file. The kernel writes its pages to the disk at any time.
-struct Pages {
-    memory: Vec<u8>,
-    disk: Vec<u8>,
-    dirty: BTreeSet<usize>,
-    /// The probability that a page is written back after a store.
-    eagerness: f64,
-    rng: SmallRng,
-}
-
-impl Pages {
-    fn write_back(&mut self, page: usize) {
-        let bytes = page * PAGE..(page + 1) * PAGE;
-        self.disk[bytes.clone()].copy_from_slice(&self.memory[bytes]);
-        self.dirty.remove(&page);
-    }
-
-    fn sync(&mut self) {
-        self.dirty.clone().into_iter().for_each(|page| self.write_back(page));
-    }
-
-    fn lose_power(&mut self) {
-        self.memory.clone_from(&self.disk);
-        self.dirty.clear();
-    }
-}
-
-#[derive(Clone)]
-struct File(Arc<Mutex<Pages>>);
-
-impl SpoolMemory for File {
-    fn write(&self, offset: usize, bytes: &[u8]) {
-        let pages = &mut *self.0.lock();
-        pages.memory[offset..][..bytes.len()].copy_from_slice(bytes);
-        for page in offset / PAGE..(offset + bytes.len()).div_ceil(PAGE) {
-            pages.dirty.insert(page);
-            if pages.rng.random_bool(pages.eagerness) {
-                pages.write_back(page);
-            }
-        }
-    }
-
-    fn sync(&self) -> BoxFuture<'static, std::io::Result<()>> {
-        self.0.lock().sync();
-        async { Ok(()) }.boxed()
-    }
-}
 
 /// What the victim's programs were told.
 #[derive(Debug, Default, Clone, Copy)]
@@ -106,7 +56,7 @@ struct Round {
     number: u8,
     loses_power: bool,
     rival: Rival,
-    file: File,
+    file: SpoolFile,
     told: Arc<Mutex<Told>>,
 }
 
@@ -122,14 +72,13 @@ fn log_of(files: usize) -> String {
 pub fn play(run: &mut Run) -> bool {
     let mut is_well = run.come_up();
     for number in 0..ROUNDS {
-        let (memory, rng) = (vec![0; SPOOL_BYTES], SmallRng::seed_from_u64(run.draw(0..u64::MAX)));
+        let rng = SmallRng::seed_from_u64(run.draw(0..u64::MAX));
         let eagerness = [0.002, 0.05, 0.5][run.draw(0..3) as usize];
-        let pages = Pages { disk: memory.clone(), memory, dirty: BTreeSet::new(), eagerness, rng };
         let round = Round {
             number,
             loses_power: number % 2 == 1,
             rival: [Rival::Idle, Rival::Beside, Rival::InTheWay][usize::from(number) % 3],
-            file: File(Arc::new(Mutex::new(pages))),
+            file: SpoolFile::new(eagerness, rng),
             told: Arc::default(),
         };
         is_well = is_well && round.play(run);
@@ -195,7 +144,7 @@ impl Round {
             run.shared.works(false);
         }
         if self.loses_power {
-            self.file.0.lock().lose_power();
+            self.file.lose_power();
         }
     }
 
@@ -203,15 +152,8 @@ impl Round {
         ClientId([self.number + 1; 16])
     }
 
-    fn owner(&self, client: &Client) -> SpoolOwner {
-        let cluster = client.map().borrow().cluster;
-        SpoolOwner { cluster, client: self.client(), source: "/".into(), secret: b"key".to_vec() }
-    }
-
     async fn work(self, client: Client, mut rng: SmallRng) -> Result<(), FsError> {
-        let spool = Spool::create(Box::new(self.file.clone()), &self.owner(&client), rng.random());
-        self.file.0.lock().sync();
-        client.use_spool(Some(spool));
+        client.use_spool(Some(self.file.create(&client, self.client(), rng.random())));
         let top = mkdir(&client, InodeId::ROOT, &format!("round-{}", self.number)).await?;
         let directory = mkdir(&client, top, "work").await?;
         let flags = OpenFlags { append: true, ..OpenFlags::READ_WRITE };
@@ -232,7 +174,7 @@ impl Round {
             client.write(&log, 0, format!("{number}\n").into()).await?;
             self.told.lock().done = number + 1;
             if rng.random_bool(0.05) {
-                self.file.0.lock().sync();
+                self.file.write_back_all();
                 self.told.lock().synced = number + 1;
             }
             // Bursts fill more than one request.
@@ -254,10 +196,8 @@ impl Round {
     }
 
     async fn resume(self, client: Client, mut rng: SmallRng) -> Result<(), FsError> {
-        let (content, top) = (self.file.0.lock().memory.clone(), self.told.lock().top);
-        let memory = Box::new(self.file.clone());
-        let opened = Spool::open(&content, memory, &self.owner(&client), rng.random());
-        let opened = opened.expect("its header is synced");
+        let top = self.told.lock().top;
+        let opened = self.file.open(&client, self.client(), rng.random());
         if opened.damaged > 0 && !self.loses_power {
             trace::breach("a crash has damaged the spool");
         } else if opened.steps() > 0 {

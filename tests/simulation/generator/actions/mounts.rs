@@ -1,17 +1,21 @@
 //! Mounts end and start, and meet the borders of their grants.
 
 use std::mem::ManuallyDrop;
+use std::sync::Arc;
 
 use ministry_client::{CarriedFile, LockRequest, OpenFlags};
 use ministry_types::limits::SESSION_TIMEOUT;
 use ministry_types::{FsError, InodeId};
 
-use super::{cluster, data, mirror, names};
+use super::{attributes, cluster, data, mirror, names};
 use crate::generator::model::{NAMES, Place, User, Verdict};
 use crate::generator::stage::{Actor, OpenFile, Stage};
 use crate::network::HostId;
 use crate::scenarios::suspensions::flock;
 use crate::world::node_count;
+
+/// The name under which a run counts the crashes that have left steps.
+pub const REPLAYED: &str = "spools with steps";
 
 /// A limited mount uses the number of an object outside of its volume.
 pub fn leave_grant(stage: &mut Stage<'_>) -> Option<()> {
@@ -44,7 +48,7 @@ pub fn remount(stage: &mut Stage<'_>) -> Option<()> {
     stage.connect(stage.current)
 }
 
-/// A mount dies with its leases and open files. Of the names that it has made since its last sync, the newest may be lost.
+/// A mount dies with its leases, open files and spool. Of the names that it has made since its last sync, the newest may be lost.
 pub fn kill(stage: &mut Stage<'_>) -> Option<()> {
     let mount = stage.current;
     cluster::await_calm(stage)?;
@@ -71,6 +75,46 @@ pub fn kill(stage: &mut Stage<'_>) -> Option<()> {
         }
     }
     stage.connect(mount)
+}
+
+/// The process of a mount dies with unsent changes. The next one sends its spool, so the model loses nothing.
+pub fn crash(stage: &mut Stage<'_>) -> Option<()> {
+    let mount = stage.current;
+    stage.mounts[mount].spool.as_ref()?;
+    // The steps are saved instead if their directory migrates, or if an ephemeral file ends with the process.
+    (!holds_ephemerals(stage, mount) && stage.run.routing().spreads.all().is_empty())
+        .then_some(())?;
+    cluster::await_calm(stage)?;
+    stage.run.world.routing(0)?.migrations.is_empty().then_some(())?;
+    data::close(stage, |file| file.who.mount == mount)?;
+    stage.sync(|other| other == mount)?;
+    let who = stage.actor();
+    create_unsynced(stage, who, &mut Vec::new());
+    for _ in 0..stage.below(8) {
+        let change = [data::put, names::symlink, names::link, names::rename, attributes::chmod];
+        stage.one_of(change)(stage);
+    }
+    stage.run.world.freeze(stage.mounts[mount].host);
+    crate::oracle::forget(&format!("mount-{mount}"));
+    let lineage = ManuallyDrop::new(stage.mounts[mount].client.take()?).lineage();
+    stage.start_process(mount)?;
+    let opened = stage.open_spool(mount)?;
+    if opened.steps() > 0 {
+        stage.count(REPLAYED.to_owned());
+    }
+    stage.must(Actor::root_at(mount), |client, _| async move {
+        let spool = Arc::clone(&opened.spool);
+        client.succeed(&lineage, false, Vec::new(), Some(opened))?;
+        spool.until_empty().await;
+        client.sync_all().await
+    })?;
+    stage.grace_ends = crate::trace::tick() + 1000 * crate::world::GRACE_SECONDS as u64;
+    Some(())
+}
+
+fn holds_ephemerals(stage: &Stage<'_>, mount: usize) -> bool {
+    let objects = stage.model.below(stage.model.top);
+    objects.iter().any(|(_, inode)| stage.model[*inode].holder == Some(mount))
 }
 
 /// Locks a file of the mount that has the turn.
@@ -136,12 +180,7 @@ fn stay_away(
     // Until it has reported its open files.
     stage.pass(1200)?;
     // Its ephemeral files end, and with them the right to send late.
-    if stage
-        .model
-        .below(stage.model.top)
-        .iter()
-        .all(|(_, inode)| stage.model[*inode].holder != Some(mount))
-    {
+    if !holds_ephemerals(stage, mount) {
         create_unsynced(stage, who, &mut Vec::new());
     }
     if !stage.run.routing().spreads.all().is_empty() {
@@ -179,9 +218,10 @@ pub fn upgrade(stage: &mut Stage<'_>) -> Option<()> {
         },
     );
     let (lineage, carried) = (old.lineage(), carried.collect());
-    stage.connect(mount)?;
+    stage.start_process(mount)?;
+    let spool = stage.open_spool(mount);
     let handles = stage.must(Actor::root_at(mount), |client, _| async move {
-        client.succeed(&lineage, true, carried, None)
+        client.succeed(&lineage, true, carried, spool)
     })?;
     for (file, handle) in stage.files.iter_mut().filter(|file| file.who.mount == mount).zip(handles)
     {
