@@ -1,9 +1,10 @@
 //! With default options, a closed file survives the death of its mount, and a replaced one a power cut of all nodes.
 
 use std::fs;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use rand::{RngExt, SeedableRng};
 
 use crate::GOING_ON;
 
+const SYNCS: &str = "ministry_storekeeper_request_seconds_count{action=\"sync\"}";
 const FILES: u64 = 150;
 /// Inline, staged and streamed files.
 const SIZES: [usize; 6] = [100, 3_000, 20_000, 700, 90_000, 300_000];
@@ -283,7 +285,6 @@ fn a_closed_file_is_synced_soon_and_its_loss_fails_a_sync_or_a_replacing_rename(
     let writer = cluster.add_mount_with(HOLD_POINTS);
     let path = |cluster: &Cluster, name: &str| cluster.mount(writer).join(name);
     let syncs = |cluster: &Cluster| cluster.metric_sum(SYNCS);
-    const SYNCS: &str = "ministry_storekeeper_request_seconds_count{action=\"sync\"}";
     let before = syncs(&cluster);
     fs::write(path(&cluster, "old"), content(5)).unwrap();
     wait::until_true(GOING_ON, "all members sync it", || syncs(&cluster) >= before + 3.0);
@@ -298,4 +299,69 @@ fn a_closed_file_is_synced_soon_and_its_loss_fails_a_sync_or_a_replacing_rename(
     assert_eq!(renamed.unwrap_err().raw_os_error(), Some(libc::EIO));
     drop(background);
     assert!(sync("old").is_ok() && fs::read(path(&cluster, "old")).unwrap() == content(5));
+}
+
+/// Sends a file without closing it. At the end of its input, it exits with the result of `fsync`.
+const HOLDER: &str = "
+import os, sys
+file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
+os.write(file, b'x' * 300_000)
+os.close(os.dup(file))
+print(flush=True)
+sys.stdin.read()
+try:
+    os.fsync(file)
+except OSError as error:
+    sys.exit(error.errno)
+";
+
+#[test]
+fn a_power_cut_is_reported_although_the_serving_process_dies_meanwhile() {
+    let mut cluster = on_loop_disks();
+    let writer = cluster.add_mount_with(HOLD_POINTS);
+    let [open, new, old] = ["open", "new", "old"].map(|name| cluster.mount(writer).join(name));
+    fs::write(&old, content(5)).unwrap();
+    cluster.plain_ctl().arg("sync").arg(cluster.mount(writer)).ok();
+    let background = Hold::at(cluster.mount(writer), "closed-files");
+    // In another process, because each child of this one would close the file, and wait for the nodes.
+    let mut holder = Command::new("python3");
+    holder.args(["-c", HOLDER]).arg(open).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut holder = holder.spawn().unwrap();
+    holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    fs::write(&new, content(17)).unwrap();
+    let worker = cluster.mount_process(writer).process().id().to_string();
+    cluster.disks().iter().for_each(LoopDisk::fail);
+    cluster.kill_all(false);
+    Program::new("kill").arg("-KILL").arg(worker).ok();
+    drop(background);
+    cluster.disks().iter().for_each(LoopDisk::recover);
+    cluster.start_all();
+    wait::until_true(GOING_ON, "the mount serves", || fs::metadata(&old).is_ok());
+    assert_eq!(fs::rename(new, &old).unwrap_err().raw_os_error(), Some(libc::EIO));
+    assert_eq!(holder.wait().unwrap().code(), Some(libc::EIO));
+    assert!(fs::read(old).unwrap() == content(5));
+}
+
+#[test]
+fn the_next_mount_syncs_the_last_files_of_one_that_has_died() {
+    let mut cluster = on_loop_disks();
+    let writer = cluster.add_mount_with(HOLD_POINTS);
+    let _background = Hold::at(cluster.mount(writer), "closed-files");
+    fs::write(cluster.mount(writer).join("file"), content(5)).unwrap();
+    cluster.mount_process(writer).kill();
+    let before = cluster.metric_sum(SYNCS);
+    cluster.mount_again(writer);
+    wait::until_true(GOING_ON, "the nodes sync", || cluster.metric_sum(SYNCS) > before);
+}
+
+#[test]
+fn a_small_closed_file_survives_the_death_of_its_mount_and_its_minister() {
+    let mut cluster = Cluster::light(2);
+    fs::write(cluster.mount(0).join("settings"), "old").unwrap();
+    cluster.plain_ctl().arg("sync").arg(cluster.mount(0)).ok();
+    let minister = cluster.minister(1);
+    fs::write(cluster.mount(1).join("settings"), "new").unwrap();
+    cluster.kill_node(minister);
+    cluster.mount_process(1).kill();
+    assert_eq!(fs::read_to_string(cluster.mount(0).join("settings")).unwrap(), "new");
 }

@@ -33,6 +33,7 @@ use ministry_types::{
     Attributes, Caller, Capabilities, FileKind, FsError, InodeId, SpaceChange, limits,
 };
 
+use self::hidden_appends::WritePlace;
 use crate::callers::lookup_timeouts::LookupTimeouts;
 use crate::callers::path_walks::PathWalks;
 use crate::callers::requester::{Requester, Trust};
@@ -82,7 +83,7 @@ impl Drop for Opened {
 }
 
 /// A write request of the kernel.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct WriteRequest {
     pub(crate) offset: u64,
     pub(crate) data: Bytes,
@@ -386,14 +387,30 @@ impl Adapter {
         writer: Requester,
         inode: InodeId,
         number: Number,
-        WriteRequest { offset, data, flags, status }: WriteRequest,
+        request: WriteRequest,
     ) -> Result<u32, Failure> {
-        let _background = self.arrivals.background(flags.contains(WriteFlags::FUSE_WRITE_CACHE));
+        let is_write_back = request.flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let _background = self.arrivals.background(is_write_back);
         let open = self.open_file(inode, number, true)?;
+        let mut place = self.place_of(&open, &request, writer, true).await;
+        loop {
+            let written = self.write_at(writer, (&open, number), request.clone(), place).await?;
+            if written > 0 || place != WritePlace::OwnEnd {
+                return Ok(written);
+            }
+            place = self.place_of(&open, &request, writer, false).await;
+        }
+    }
+
+    async fn write_at(
+        &self,
+        writer: Requester,
+        (open, number): (&OpenFile, Number),
+        WriteRequest { offset, data, flags, status }: WriteRequest,
+        place: WritePlace,
+    ) -> Result<u32, Failure> {
+        let (inode, appends) = (open.file.inode(), place == WritePlace::End);
         let is_write_back = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let appends = !is_write_back
-            && (status.append
-                || self.is_hidden_append(&open, (offset, status.direct), writer).await);
         open.check_place(appends)?;
         let kills = flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let caller = match (kills, open.file.may_have_set_ids()) {
@@ -407,6 +424,7 @@ impl Adapter {
             (true, false) => writer.caller_without_groups().with_capabilities(Capabilities::NONE),
         };
         let file = open.file.clone().on_behalf_of(caller).appending(appends);
+        let file = file.only_at_own_end(place == WritePlace::OwnEnd);
         let file = file.writing_through(status.synchronous || status.direct);
         let failed = |_: &FsError| open.has_failed_write.store(true, Ordering::Relaxed);
         if status.synchronous && !is_write_back {
@@ -425,7 +443,7 @@ impl Adapter {
             let write = pin!(self.pages.write(&file, offset, data, is_cached, &self.arrivals));
             self.background_limit.watch(Some(&file), write).await.inspect_err(failed)?
         };
-        if status.synchronous {
+        if status.synchronous && written > 0 {
             self.client.fsync(&file, false).await.inspect_err(failed)?;
         }
         Ok(u32::try_from(written).unwrap_or(u32::MAX))

@@ -37,6 +37,16 @@ pub struct Spools {
     own: Option<Held>,
 }
 
+/// What a starting mount finds in a file of the folder.
+enum Found {
+    /// It is in use, or gone.
+    Nothing,
+    /// A mount that has died has left no steps in it.
+    Unused,
+    /// It has steps for this mount.
+    Own(OpenedSpool),
+}
+
 struct Held {
     path: PathBuf,
     spool: Arc<Spool>,
@@ -187,8 +197,13 @@ impl Spools {
         // The older one first, because the other may build on it.
         paths.sort_by_cached_key(|path| path.metadata().and_then(|of| of.modified()).ok());
         for path in paths {
-            match self.adopt(&path, may_send) {
-                Ok(Some(opened)) => {
+            let found = self.adopt(&path, may_send);
+            if may_send && matches!(found, Ok(Found::Unused | Found::Own(_))) {
+                // Its mount has died, so nobody has synced the files that it closed last.
+                client.adopt_unsynced(None);
+            }
+            match found {
+                Ok(Found::Own(opened)) => {
                     report(&path, &opened);
                     let held = Held { path, spool: Arc::clone(&opened.spool) };
                     if let steps @ 1.. = client.send_spool(opened) {
@@ -200,7 +215,7 @@ impl Spools {
                         held.remove_if_empty().await;
                     });
                 }
-                Ok(None) => {}
+                Ok(Found::Nothing | Found::Unused) => {}
                 Err(reason) => {
                     tracing::warn!(spool = %path.text(), %reason, "a spool with unsent changes waits");
                 }
@@ -209,27 +224,27 @@ impl Spools {
     }
 
     /// Opens a spool, unless it is in use. Removes it if it has no steps.
-    fn adopt(&self, path: &Path, may_send: bool) -> io::Result<Option<OpenedSpool>> {
+    fn adopt(&self, path: &Path, may_send: bool) -> io::Result<Found> {
         let file = match open(path, false) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
             file => file?,
         };
         match file.try_lock() {
-            Err(TryLockError::WouldBlock) => return Ok(None),
+            Err(TryLockError::WouldBlock) => return Ok(Found::Nothing),
             locked => locked?,
         }
         let content = content(&file)?;
         if file.metadata()?.nlink() == 0 {
-            return Ok(None);
+            return Ok(Found::Nothing);
         } else if Spool::is_unused(&content) {
-            return std::fs::remove_file(path).map(|()| None);
+            return std::fs::remove_file(path).map(|()| Found::Unused);
         }
         Spool::check_owner(&content, &self.owner).map_err(io::Error::other)?;
         if !may_send {
             return Err(io::Error::other("this mount is read-only"));
         }
         let opened = Spool::open(&content, Box::new(Mapped::new(file)?), &self.owner, random()?);
-        opened.map(Some).map_err(io::Error::other)
+        opened.map(Found::Own).map_err(io::Error::other)
     }
 
     /// Removes the spool of this mount, unless it has steps. The sessions must be closed.

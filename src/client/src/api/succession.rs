@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ministry_types::limits::{KEEP_ALIVE_INTERVAL, OPERATION_TIMEOUT};
 use ministry_types::locks::LockOwner;
-use ministry_types::{Caller, FsError, InodeId, MinistryId};
+use ministry_types::{Caller, Epoch, FsError, InodeId, MinistryId};
+use tokio::time::{Instant, sleep};
 
 use super::client::Client;
+use crate::cluster::progress::Progress;
 use crate::files::open_files::{FileHandle, OpenFlags};
 use crate::losses::Loss;
 use crate::pending::spool::OpenedSpool;
@@ -113,11 +116,31 @@ impl Client {
         true
     }
 
-    /// Syncs in the background what a process that has crashed may have left unsynced at storage.
-    pub fn adopt_unsynced(&self) {
+    /// Syncs in the background what a process that has crashed may have left unsynced at storage. `checked`: the last
+    /// result of its [`Client::check_verifiers`]. Without that, no loss can be detected.
+    pub fn adopt_unsynced(&self, checked: Option<Epoch>) {
         let (sessions, map) = (&self.core.sessions, self.core.sessions.ministries.maps.newest());
         let groups = Vec::from_iter(map.pgs.iter().map(|(pg, _)| map.pools.range(pg)));
-        sessions.data.as_path().inspect(|path| path.adopt_unsynced(&groups));
+        let checked = checked.unwrap_or(Epoch(u64::MAX));
+        sessions.data.as_path().inspect(|path| path.adopt_unsynced(&groups, checked));
+    }
+
+    /// Waits for a write verifier that is newer than `checked`, and syncs all data at storage. Returns that verifier. The
+    /// record of losses then has all that it stands for. Cancel safe.
+    pub async fn check_verifiers(&self, checked: Option<Epoch>) -> Epoch {
+        let (data, mut maps) = (&self.core.sessions.data, self.map());
+        loop {
+            let newest = maps.borrow_and_update().losses.values().max().copied();
+            let (newest, deadline) =
+                (newest.unwrap_or_default(), Instant::now() + OPERATION_TIMEOUT);
+            if Some(newest) <= checked {
+                maps.changed().await.expect("this client sends the maps");
+            } else if data.sync_all(deadline, &Progress::default()).await.is_ok() {
+                return newest;
+            } else {
+                sleep(KEEP_ALIVE_INTERVAL).await;
+            }
+        }
     }
 
     /// Returns the files for which [`Client::is_at_risk`] holds.
@@ -204,6 +227,7 @@ impl Client {
             opened: Arc::new(opened),
             caller,
             flags,
+            is_only_at_own_end: false,
         };
         file.file().is_unnamed.fetch_or(is_unnamed, Ordering::AcqRel);
         for owner in locks {

@@ -4,7 +4,6 @@
 //! [`Client::fsync`]. [`FsError::TimedOut`] may leave a write done in part.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use ministry_types::FsError;
@@ -12,7 +11,6 @@ use ministry_types::FsError;
 use super::client::Client;
 use crate::files::open_files::FileHandle;
 use crate::pending::write_rights::WHOLE_FILE;
-use crate::sessions::session::Session;
 
 impl Client {
     /// Writes all of `data` at `offset`, or at the end if the file was opened for appending.
@@ -41,8 +39,7 @@ impl Client {
     #[doc(hidden)]
     pub fn surely_ends_at(&self, handle: &FileHandle, offset: u64) -> bool {
         let (sessions, inode) = (&self.core.sessions, handle.inode());
-        let is_own = |of: Arc<Session>| of.journal.owns(inode) && sessions.is_reliable(&of);
-        sessions.open_session_of(inode).is_some_and(is_own)
+        sessions.owns(inode)
             || sessions
                 .pending
                 .behind

@@ -107,6 +107,8 @@ pub struct FileHandle {
     pub(crate) opened: Arc<Opened>,
     pub(crate) caller: Caller,
     pub(crate) flags: OpenFlags,
+    /// See [`FileHandle::only_at_own_end`].
+    pub(crate) is_only_at_own_end: bool,
 }
 
 impl FileHandle {
@@ -138,6 +140,15 @@ impl FileHandle {
     #[must_use]
     pub fn writing_through(mut self, write_through: bool) -> FileHandle {
         self.flags.write_through = write_through;
+        self
+    }
+
+    /// Returns the same open file for a write that relies on [`crate::Client::surely_ends_at`]. If that holds no more, it
+    /// writes 0 bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_at_own_end(mut self, is_on: bool) -> FileHandle {
+        self.is_only_at_own_end = is_on;
         self
     }
 
@@ -229,9 +240,10 @@ pub(crate) struct OpenFile {
     pub pattern: Mutex<WritePattern>,
     /// When this client asks for read leases on regions.
     pub read_pacing: Mutex<ReadPacing>,
-    /// How often the file has grown in chunks, and up to which of these a `close` has seen the size in the log.
-    pub growths: AtomicU64,
-    pub logged_growths: AtomicU64,
+    /// Number of changes that no spool has and that a `close` must see in the log: growths in chunks, and inline writes at
+    /// the minister. The second is the number that a `close` has seen there.
+    pub to_log_at_close: AtomicU64,
+    pub logged_at_close: AtomicU64,
     /// Reports of the writes in progress.
     reports: Mutex<Weak<Reports>>,
     newest: Mutex<Option<Attributes>>,
@@ -330,7 +342,7 @@ impl OpenFile {
         if newer {
             let has_grown = newest.as_ref().is_some_and(|known| known.size < attributes.size);
             if has_grown && attributes.layout.is_chunked() {
-                self.growths.fetch_add(1, Ordering::AcqRel);
+                self.to_log_at_close.fetch_add(1, Ordering::AcqRel);
             }
             *newest = Some(attributes.clone());
         }
@@ -419,8 +431,8 @@ impl OpenTable {
                 is_removed_here: AtomicBool::new(false),
                 pattern: Mutex::default(),
                 read_pacing: Mutex::default(),
-                growths: AtomicU64::new(0),
-                logged_growths: AtomicU64::new(0),
+                to_log_at_close: AtomicU64::new(0),
+                logged_at_close: AtomicU64::new(0),
                 reports: Mutex::default(),
                 newest: Mutex::default(),
                 recent: Mutex::default(),

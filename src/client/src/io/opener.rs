@@ -199,6 +199,12 @@ impl Opener<'_> {
 
     fn handle(&self, opened: Opened, caller: &Caller, flags: OpenFlags) -> FileHandle {
         let ids = self.metadata.grant().ids;
-        FileHandle { ids, opened: std::sync::Arc::new(opened), caller: caller.clone(), flags }
+        FileHandle {
+            ids,
+            opened: std::sync::Arc::new(opened),
+            caller: caller.clone(),
+            flags,
+            is_only_at_own_end: false,
+        }
     }
 }

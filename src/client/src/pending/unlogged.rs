@@ -4,7 +4,7 @@
 //! client keeps the write ([`UnloggedWrites::keep`]) until the minister reports that it is logged.
 //! If the minister fails before that, the client sends the write to the next one
 //! ([`UnloggedWrites::begin_reclaim`]). So an acknowledged write is lost only if the minister and
-//! the client fail at the same time. Writes that `fsync` has acknowledged survive even that.
+//! the client fail at the same time. Writes that `fsync` or `close` has acknowledged survive even that.
 //!
 //! # Invariants
 //!

@@ -107,6 +107,12 @@ impl Sessions {
         Some((self.term(inode)?, since))
     }
 
+    /// Returns whether a file is in an own directory, and certainly nobody else has used it.
+    pub fn owns(&self, inode: InodeId) -> bool {
+        self.open_session_of(inode)
+            .is_some_and(|of| of.journal.owns(inode) && self.is_reliable(&of))
+    }
+
     /// Returns whether this client may write only some regions of a file.
     pub fn is_confined(&self, inode: InodeId) -> bool {
         self.open_session_of(inode).is_some_and(|session| {

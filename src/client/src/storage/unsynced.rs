@@ -12,10 +12,10 @@
 //!
 //! A loss is also reported if the disks had the data by chance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use ministry_types::{Epoch, GroupRange, InodeId, ObjectId, ShardId};
+use ministry_types::{Epoch, GroupRange, InodeId, NodeId, ObjectId, ShardId};
 
 use crate::losses::Loss;
 
@@ -35,6 +35,15 @@ pub(crate) enum Scope {
 impl Scope {
     pub fn of(object: ObjectId) -> Scope {
         Scope::Object(object.inode, object.shard)
+    }
+
+    /// Returns the objects of scopes. `None`: one of them is a group.
+    pub fn objects(scopes: &[Scope]) -> Option<Vec<ObjectId>> {
+        let object = |scope: &Scope| match *scope {
+            Scope::Object(inode, shard) => Some(ObjectId { inode, shard }),
+            Scope::Group(_) => None,
+        };
+        scopes.iter().map(object).collect()
     }
 
     fn all_of(inode: InodeId) -> RangeInclusive<Scope> {
@@ -61,6 +70,8 @@ struct Changes {
     newest: u64,
     /// The changes up to this number are synced in the background.
     due_until: Option<u64>,
+    /// Its disks were asked to sync for another group. Only the confirmation of its own group is missing.
+    is_flushed: bool,
 }
 
 impl UnsyncedObjects {
@@ -84,6 +95,27 @@ impl UnsyncedObjects {
     pub fn due(&self) -> ByGroup {
         let is_crowded = self.is_crowded();
         self.by_group(|changes| is_crowded || changes.due_until.is_some())
+    }
+
+    /// Returns that part of [`UnsyncedObjects::due`] whose disks have not been asked to sync.
+    pub fn unflushed(&self) -> ByGroup {
+        let is_crowded = self.is_crowded();
+        self.by_group(|changes| is_crowded || (changes.due_until.is_some() && !changes.is_flushed))
+    }
+
+    /// Reduces groups to a few whose members are those of all. A sync of a whole group syncs the whole disks of its members.
+    pub fn cover(&mut self, groups: &mut ByGroup, members: impl Fn(ObjectId) -> Vec<NodeId>) {
+        let mut covered = BTreeSet::new();
+        groups.retain(|_, scopes| {
+            let Some(objects) = Scope::objects(scopes) else { return true };
+            let before = covered.len();
+            covered.extend(objects.into_iter().flat_map(&members));
+            let is_needed = covered.len() > before;
+            for scope in scopes.iter().filter(|_| !is_needed) {
+                self.records.entry(*scope).and_modify(|changes| changes.is_flushed = true);
+            }
+            is_needed
+        });
     }
 
     /// Returns whether there are so many records that all are due.
@@ -117,10 +149,11 @@ impl UnsyncedObjects {
 
     fn add(&mut self, scope: Scope, group: GroupRange, verifier: Epoch) -> &mut Changes {
         self.changes += 1;
-        let new = Changes { group, verifier, newest: 0, due_until: None };
+        let new = Changes { group, verifier, newest: 0, due_until: None, is_flushed: false };
         let known = self.records.entry(scope).or_insert(new);
         // Replies can overtake each other.
         (known.verifier, known.newest) = (verifier.min(known.verifier), self.changes);
+        known.is_flushed = false;
         known
     }
 
@@ -204,6 +237,24 @@ mod tests {
         unsynced.changed(object(7), GROUP, Epoch(1));
         assert_eq!(unsynced.synced(scope, Epoch(1), covered), None);
         assert_eq!((unsynced.due().len(), unsynced.all()[&GROUP].len()), (0, 2));
+    }
+
+    #[test]
+    fn a_cover_reaches_each_disk_and_leaves_the_other_groups_to_be_confirmed() {
+        let mut unsynced = UnsyncedObjects::default();
+        let group = |shard| GroupRange { shard: ShardId(shard), ..GROUP };
+        let object = |shard| ObjectId { inode: InodeId(7), shard: ShardId(shard) };
+        (0..4).for_each(|shard| unsynced.changed(object(shard), group(shard), Epoch(1)));
+        unsynced.make_due(InodeId(7));
+        let members = [[1, 2, 3], [3, 2, 1], [2, 3, 4], [4, 1, 2]];
+        let mut groups = unsynced.unflushed();
+        unsynced.cover(&mut groups, |of| {
+            members[of.shard.0 as usize].map(|node| NodeId([node; 32])).into()
+        });
+        assert!(groups.keys().eq(&[0, 2].map(group)));
+        assert_eq!((unsynced.unflushed(), unsynced.due().len()), (groups, 4));
+        unsynced.changed(object(1), group(1), Epoch(1));
+        assert!(unsynced.unflushed().contains_key(&group(1)));
     }
 
     #[test]

@@ -5,34 +5,56 @@
 
 use std::sync::atomic::Ordering;
 
+use fuser::WriteFlags;
 use tokio::task::spawn_blocking;
 
-use super::Adapter;
+use super::{Adapter, WriteRequest};
 use crate::callers::caller_thread;
 use crate::callers::requester::Requester;
 use crate::state::handles::OpenFile;
 
+/// Where a write goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WritePlace {
+    Offset,
+    End,
+    /// Both are the same, because this mount has the file for itself. If that ends first, nothing is written.
+    OwnEnd,
+}
+
+/// Returns whether a thread that waits for a write has passed `RWF_APPEND`.
+async fn is_appending(thread: u32, is_direct: bool) -> bool {
+    match caller_thread::is_appending_now(thread) {
+        Some(is_appending) => is_appending,
+        // The pieces of an asynchronous write come at once, and keep their order only if none yields before its turn.
+        None if is_direct => caller_thread::is_appending(thread, false),
+        None => {
+            spawn_blocking(move || caller_thread::is_appending(thread, true)).await.unwrap_or(false)
+        }
+    }
+}
+
 impl Adapter {
-    /// Returns whether a write at an offset is an append. Writes to a file that this mount has for itself cost nothing here.
-    pub(super) async fn is_hidden_append(
+    /// Returns where a write goes. With `may_be_own`, a file that this mount has for itself needs no look into `/proc`.
+    pub(super) async fn place_of(
         &self,
         open: &OpenFile,
-        (offset, is_direct): (u64, bool),
+        &WriteRequest { offset, flags, status, .. }: &WriteRequest,
         who: Requester,
-    ) -> bool {
-        let thread = who.thread();
-        if !self.pages.may_end_at(open.file.inode(), offset)
-            || self.client.surely_ends_at(&open.file, offset)
-        {
-            return false;
-        }
-        match caller_thread::is_appending_now(thread) {
-            Some(is_appending) => is_appending,
-            // The pieces of an asynchronous write come at once, and keep their order only if none yields before its turn.
-            None if is_direct => caller_thread::is_appending(thread, false),
-            None => spawn_blocking(move || caller_thread::is_appending(thread, true))
-                .await
-                .unwrap_or(false),
+        may_be_own: bool,
+    ) -> WritePlace {
+        if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            WritePlace::Offset
+        } else if status.append {
+            WritePlace::End
+        } else if !self.pages.may_end_at(open.file.inode(), offset) {
+            WritePlace::Offset
+        } else if may_be_own && self.client.surely_ends_at(&open.file, offset) {
+            WritePlace::OwnEnd
+        } else if is_appending(who.thread(), status.direct).await {
+            WritePlace::End
+        } else {
+            WritePlace::Offset
         }
     }
 

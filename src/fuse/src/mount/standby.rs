@@ -245,6 +245,7 @@ impl Standby {
         let tasks = [
             runtime.spawn(access_times::follow(adapter.client.clone(), place.clone())),
             runtime.spawn(handover::follow_client(Arc::clone(&adapter))),
+            runtime.spawn(handover::follow_verifiers(Arc::clone(&adapter))),
             runtime.spawn(unsent::save(adapter.client.clone(), adapter.view.root)),
             runtime.spawn(Arc::clone(&adapter.timeouts).settle_replies()),
         ];

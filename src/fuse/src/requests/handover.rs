@@ -151,6 +151,14 @@ pub(crate) async fn follow_client(adapter: Arc<Adapter>) {
     }
 }
 
+/// Turns each new write verifier into losses, because a successor does not know those of single files. Never returns.
+pub(crate) async fn follow_verifiers(adapter: Arc<Adapter>) {
+    let Adapter { client, shared, .. } = &*adapter;
+    loop {
+        shared.set_checked_verifier(client.check_verifiers(shared.checked_verifier()).await);
+    }
+}
+
 /// The permissions were checked at the open.
 fn opener(&HandleRecord { opener: [uid, gid, further], .. }: &HandleRecord) -> Caller {
     Caller { uid, gid, groups: vec![further] }.with_capabilities(Capabilities::DAC_OVERRIDE)
@@ -260,7 +268,7 @@ impl Adapter {
         }
         shared.set_spool(spool.is_some());
         if !is_orderly && shared.has_changed() {
-            client.adopt_unsynced();
+            client.adopt_unsynced(shared.checked_verifier());
         }
     }
 

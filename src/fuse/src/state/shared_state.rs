@@ -15,7 +15,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ministry_client::{LOSS_RECORD_WORDS, Lineage};
-use ministry_types::MinistryId;
+use ministry_types::{Epoch, MinistryId};
 use parking_lot::Mutex;
 use rustix::fs::MemfdFlags;
 
@@ -58,7 +58,9 @@ struct Additions {
     has_spool: Word,
     /// 1: a program has changed something, so storage may have unsynced data.
     has_changed: Word,
-    _unused: [Word; handles::SPARE_WORDS - handles::USED_SLOTS - LOSS_RECORD_WORDS - 2],
+    /// One more than the newest write verifier whose losses are recorded, or 0.
+    checked_verifier: Word,
+    _unused: [Word; handles::SPARE_WORDS - handles::USED_SLOTS - LOSS_RECORD_WORDS - 3],
 }
 
 const _: () = assert!(size_of::<Layout>() == 134_619_224, "the last release refuses another size");
@@ -141,6 +143,14 @@ impl SharedState {
         if !self.has_changed() {
             self.layout.additions.has_changed.set(1);
         }
+    }
+
+    pub(crate) fn checked_verifier(&self) -> Option<Epoch> {
+        self.layout.additions.checked_verifier.get().checked_sub(1).map(Epoch)
+    }
+
+    pub(crate) fn set_checked_verifier(&self, verifier: Epoch) {
+        self.layout.additions.checked_verifier.set(verifier.0 + 1);
     }
 
     pub(crate) fn note_request(&self, id: u64) {

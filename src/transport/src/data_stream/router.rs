@@ -215,6 +215,13 @@ impl DataRouter {
         map.pools.range(map.pools.group_of(object))
     }
 
+    /// Returns the nodes that have all changes of an object.
+    pub fn in_sync_members(&self, object: ObjectId) -> Vec<NodeId> {
+        let map = self.map.borrow();
+        let group = map.pgs.get(map.pools.group_of(object));
+        group.map(|group| group.in_sync.keys().copied().collect()).unwrap_or_default()
+    }
+
     /// Returns a question as it is sent, with its capabilities. Each attempt fills in the group.
     async fn prepare(
         &self,

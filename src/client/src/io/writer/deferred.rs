@@ -109,7 +109,10 @@ impl DeferredWriter {
         offset: Option<u64>,
         data: &[u8],
     ) -> Result<bool, FsError> {
-        if let Some(offset) = offset {
+        if handle.is_only_at_own_end && !self.sessions.owns(handle.inode()) {
+            let at_end = |size| offset.filter(|offset| *offset == size);
+            return self.keep_at(handle, WHOLE_FILE, at_end, data).await;
+        } else if let Some(offset) = offset {
             let bytes = offset..offset + data.len() as u64;
             return self.keep_at(handle, bytes, |_| Some(offset), data).await;
         }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ministry_types::limits::FILE_BYTES_MAX;
@@ -163,6 +164,9 @@ impl DirectWriter {
         let operation = Operation::WriteInline { inode, at, data: write.data.clone() };
         match self.metadata.change(caller, operation).await? {
             Outcome::Written { attributes, .. } => {
+                if self.sessions.pending.unlogged.has(inode) {
+                    write.file.to_log_at_close.fetch_add(1, Ordering::AcqRel);
+                }
                 Ok(Step::Written(self.metadata.learned(attributes)))
             }
             Outcome::NotInline { attributes } if attributes.layout == Layout::Inline => {

@@ -227,6 +227,9 @@ impl Writer {
             // Another thread may have refused the kept data just now.
             handle.check_losses_at_write()?;
         }
+        if handle.is_only_at_own_end && !self.metadata.sessions.owns(handle.inode()) {
+            return Ok(0);
+        }
         let write = async |deadline| {
             if let Some(bytes) = placed {
                 deferred.request_regions(handle, bytes).await;

@@ -87,17 +87,16 @@ impl Syncer {
     pub async fn secure(&self, handle: &FileHandle) -> Result<(), FsError> {
         let (sessions, file) = (&self.metadata.sessions, handle.file());
         let (inode, session) = (file.inode, sessions.open_session_of(file.inode));
-        // The spool does not have the data that the new size covers, so it could not be saved after a conflict.
-        let growths = file.growths.load(Ordering::Acquire);
-        let has_grown = growths > file.logged_growths.load(Ordering::Acquire);
+        let changes = file.to_log_at_close.load(Ordering::Acquire);
+        let must_log = changes > file.logged_at_close.load(Ordering::Acquire);
         let is_in_contact = session.as_ref().is_some_and(|of| sessions.is_reliable(of));
         let journal = session.map(|session| Arc::clone(&session.journal)).filter(|journal| {
-            (has_grown || sessions.pending.sends_at_close()) && journal.has(inode)
+            (must_log || sessions.pending.sends_at_close()) && journal.has(inode)
         });
         // A minister may have failed with these writes while this client was away.
-        let must_settle = (has_grown || !is_in_contact) && sessions.pending.unlogged.has(inode);
+        let must_settle = (must_log || !is_in_contact) && sessions.pending.unlogged.has(inode);
         if journal.is_none() && !must_settle {
-            file.logged_growths.fetch_max(growths, Ordering::AcqRel);
+            file.logged_at_close.fetch_max(changes, Ordering::AcqRel);
             return Ok(());
         }
         let log = async |_| {
@@ -106,7 +105,7 @@ impl Syncer {
             if must_settle { self.settle(inode, is_in_contact).await } else { Ok(()) }
         };
         Box::pin(timed("close", log)).await?;
-        file.logged_growths.fetch_max(growths, Ordering::AcqRel);
+        file.logged_at_close.fetch_max(changes, Ordering::AcqRel);
         Ok(())
     }
 

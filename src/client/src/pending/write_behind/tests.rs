@@ -39,6 +39,7 @@ fn sent(size: u64) -> Sent {
 fn handle() -> FileHandle {
     let opened = Arc::new(Arc::new(OpenTable::default()).begin(FILE).unwrap());
     FileHandle {
+        is_only_at_own_end: false,
         ids: Default::default(),
         opened,
         caller: Caller::root(),

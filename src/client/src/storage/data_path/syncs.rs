@@ -25,11 +25,15 @@ const SYNCS_AT_ONCE: usize = 64;
 const SINGLE_OBJECTS_MAX: usize = 64;
 /// How long closed files wait for others, so that they are synced together.
 const GATHER: Duration = Duration::from_millis(200);
+/// As [`SINGLE_OBJECTS_MAX`], for a batch in the background.
+const SINGLE_CLOSED_MAX: usize = 8;
+/// How long a group whose disks are synced waits for its own sync, which proves that and ends its records.
+const CONFIRM_AFTER: Duration = Duration::from_secs(2);
 /// Pause before a group whose sync has failed in the background is asked again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-fn are_many(groups: &ByGroup) -> bool {
-    groups.values().map(Vec::len).sum::<usize>() > SINGLE_OBJECTS_MAX
+fn count(groups: &ByGroup) -> usize {
+    groups.values().map(Vec::len).sum()
 }
 
 impl DataPath {
@@ -70,7 +74,7 @@ impl DataPath {
         progress: &Progress,
     ) -> Result<(), DataFailure> {
         let groups = self.unsynced.lock().all();
-        let as_whole = are_many(&groups);
+        let as_whole = count(&groups) > SINGLE_OBJECTS_MAX;
         let sync = |(group, scopes)| self.sync_scopes(group, scopes, as_whole, deadline, progress);
         all(groups.into_iter().map(sync), SYNCS_AT_ONCE, drop).await
     }
@@ -82,18 +86,18 @@ impl DataPath {
         }
     }
 
-    /// As [`DataPath::sync_soon`], for whatever an earlier process has written to these groups.
-    pub(crate) fn adopt_unsynced(&self, groups: &[GroupRange]) {
+    /// As [`DataPath::sync_soon`], for whatever an earlier process has written to these groups. A newer write verifier
+    /// than `checked` is a loss.
+    pub(crate) fn adopt_unsynced(&self, groups: &[GroupRange], checked: Epoch) {
         let mut unsynced = self.unsynced.lock();
-        // That process has taken its verifiers with it.
-        groups.iter().for_each(|group| unsynced.add_group(*group, Epoch(u64::MAX)));
+        groups.iter().for_each(|group| unsynced.add_group(*group, checked));
         self.has_due.notify_one();
     }
 
-    /// Syncs the changes that are due, in batches, until it is dropped. A group that is down delays no other one.
+    /// Syncs the changes that are due, in batches, until it is dropped. A group that is down delays others only briefly.
     pub(crate) async fn sync_due(&self) {
         let (mut running, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut next_batch = None;
+        let (mut next_batch, mut confirmation) = (None, None);
         loop {
             tokio::select! {
                 biased;
@@ -104,15 +108,34 @@ impl DataPath {
                     next_batch = Some(Instant::now() + GATHER);
                 }
                 () = sleep_until(next_batch.unwrap_or_else(Instant::now)), if next_batch.is_some() => {
-                    let mut due = self.unsynced.lock().due();
                     // What is being synced may fail, or get further changes.
-                    next_batch = (!due.is_empty()).then(|| Instant::now() + GATHER);
-                    due.retain(|group, _| busy.insert(*group));
-                    let as_whole = are_many(&due);
+                    let has_due = !self.unsynced.lock().due().is_empty();
+                    next_batch = has_due.then(|| Instant::now() + GATHER);
+                    let (due, as_whole) = self.batch(&busy, &mut confirmation);
+                    busy.extend(due.keys().copied());
                     running.extend(due.into_iter().map(|of| self.sync_in_background(of, as_whole)));
                 }
             }
         }
+    }
+
+    /// Returns what to sync now, and whether as whole groups. `confirmation`: when the groups that are left out are due.
+    fn batch(
+        &self,
+        busy: &BTreeSet<GroupRange>,
+        confirmation: &mut Option<Instant>,
+    ) -> (ByGroup, bool) {
+        let (mut unsynced, now) = (self.unsynced.lock(), Instant::now());
+        let confirms = confirmation.take_if(|at| *at <= now).is_some();
+        let mut due = if confirms { unsynced.due() } else { unsynced.unflushed() };
+        due.retain(|group, _| !busy.contains(group));
+        let as_whole = count(&due) > SINGLE_CLOSED_MAX;
+        if as_whole && !confirms {
+            unsynced.cover(&mut due, |object| self.router.in_sync_members(object));
+        }
+        // Also for a group that is busy, or whose sync fails.
+        confirmation.get_or_insert(now + CONFIRM_AFTER);
+        (due, as_whole)
     }
 
     async fn sync_in_background(
@@ -138,12 +161,7 @@ impl DataPath {
         deadline: Instant,
         progress: &Progress,
     ) -> Result<(), DataFailure> {
-        let object = |scope: &Scope| match *scope {
-            Scope::Object(inode, shard) => Some(ObjectId { inode, shard }),
-            Scope::Group(_) => None,
-        };
-        let objects: Option<Vec<ObjectId>> = scopes.iter().map(object).collect();
-        if let Some(objects) = objects.filter(|_| !as_whole) {
+        if let Some(objects) = Scope::objects(&scopes).filter(|_| !as_whole) {
             let sync = |object| self.sync_unless_purged(object, deadline, progress);
             match all(objects.into_iter().map(sync), PIECES_AT_ONCE, drop).await {
                 // A file was written before its permissions changed.

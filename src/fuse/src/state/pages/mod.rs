@@ -364,7 +364,9 @@ impl Pages {
             file.drop_range(offset..end).await;
         }
         let written = client.write(handle, offset, data.clone()).await?;
-        if let Some(piece) = piece {
+        if written == 0 {
+            return Ok(0);
+        } else if let Some(piece) = piece {
             piece.written(end);
         }
         file.extended(end);
