@@ -96,7 +96,7 @@ actions! {
     LeaveGrant: 12, mounts::leave_grant;
     Remount: 3, mounts::remount;
     KillMount: 1, mounts::kill;
-    CrashMount: 4, mounts::crash;
+    CrashMount: 12, mounts::crash;
     PauseMount: 1, mounts::pause;
     Outage: 2, mounts::outage;
     UpgradeMount: 3, mounts::upgrade;

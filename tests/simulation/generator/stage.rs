@@ -45,6 +45,7 @@ pub struct Mount {
     pub host: HostId,
     pub client: Option<Client>,
     pub grant: Grant,
+    pub cache: Option<Caching>,
     /// `None`: it is a program with the Rust API.
     pub spool: Option<SpoolFile>,
     has_unsynced: bool,
@@ -141,11 +142,12 @@ impl<'a> Stage<'a> {
         Some(stage)
     }
 
-    /// Starts a mount on a new host. Most have a spool.
+    /// Starts a mount on a new host. Most of those with journals have a spool.
     pub fn connect(&mut self, mount: usize) -> Option<()> {
-        self.start_process(mount)?;
+        let cache = self.one_of([Caching::Full, Caching::Full, Caching::Read, Caching::None]);
+        self.start_process(mount, cache)?;
         self.mounts[mount].spool = None;
-        if mount < MOUNTS && !self.one_in(4) {
+        if mount < MOUNTS && cache == Caching::Full && !self.one_in(6) {
             let file = SpoolFile::new(0.0, SmallRng::from_rng(&mut self.rng));
             let client = self.mounts[mount].client.as_ref()?;
             let opened = file.create(client, client_id(mount), self.rng.random());
@@ -165,9 +167,9 @@ impl<'a> Stage<'a> {
     }
 
     /// Starts a process of a mount on a new host. It has not opened a spool yet.
-    pub fn start_process(&mut self, mount: usize) -> Option<()> {
+    pub fn start_process(&mut self, mount: usize, cache: Caching) -> Option<()> {
         let is_operator = mount == Actor::OPERATOR.mount;
-        let cache = self.one_of([Caching::Full, Caching::Full, Caching::Read, Caching::None]);
+        self.mounts[mount].cache = Some(cache);
         let (subject, cache) = match is_operator {
             true => (Subject::Operator(client_id(mount)), Caching::None),
             false => (Subject::Client(client_id(mount)), cache),

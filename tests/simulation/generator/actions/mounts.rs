@@ -89,15 +89,23 @@ pub fn crash(stage: &mut Stage<'_>) -> Option<()> {
     data::close(stage, |file| file.who.mount == mount)?;
     stage.sync(|other| other == mount)?;
     let who = stage.actor();
-    create_unsynced(stage, who, &mut Vec::new());
+    let at = stage.place(who)?;
+    let directory = names::make_directory(stage, who, at, 0o777)?;
+    // These prefer the objects that were used last.
     for _ in 0..stage.below(8) {
         let change = [data::put, names::symlink, names::link, names::rename, attributes::chmod];
         stage.one_of(change)(stage);
     }
+    // A change that needs the minister has sent all earlier ones.
+    for at in NAMES.map(|name| (directory, name)).into_iter().take(stage.below(6)) {
+        if stage.model.places(directory).len() == 1 && stage.model.at(at).is_none() {
+            names::make_directory(stage, who, at, 0o777);
+        }
+    }
     stage.run.world.freeze(stage.mounts[mount].host);
     crate::oracle::forget(&format!("mount-{mount}"));
     let lineage = ManuallyDrop::new(stage.mounts[mount].client.take()?).lineage();
-    stage.start_process(mount)?;
+    stage.start_process(mount, stage.mounts[mount].cache?)?;
     let opened = stage.open_spool(mount)?;
     if opened.steps() > 0 {
         stage.count(REPLAYED.to_owned());
@@ -218,7 +226,7 @@ pub fn upgrade(stage: &mut Stage<'_>) -> Option<()> {
         },
     );
     let (lineage, carried) = (old.lineage(), carried.collect());
-    stage.start_process(mount)?;
+    stage.start_process(mount, stage.mounts[mount].cache?)?;
     let spool = stage.open_spool(mount);
     let handles = stage.must(Actor::root_at(mount), |client, _| async move {
         client.succeed(&lineage, true, carried, spool)
