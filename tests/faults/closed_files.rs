@@ -192,7 +192,8 @@ fn a_step_of_a_spool_that_conflicts_is_saved() {
 
 #[test]
 fn a_spool_from_before_a_revival_is_kept_and_never_applied() {
-    let mut cluster = Cluster::light(1);
+    // One survivor of three has all logs and all data.
+    let mut cluster = Cluster::with(Plan { nodes: 3, ..Plan::default() });
     cluster.wait_until_healthy();
     let (victim, spool) = leave_a_spool(&mut cluster);
     let before = fs::read(&spool).unwrap();
