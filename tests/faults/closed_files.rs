@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ministry_tests::hold::Hold;
-use ministry_tests::loop_disk::LoopDisk;
+use ministry_tests::loop_disk::{FileSystem, LoopDisk};
 use ministry_tests::mount::HOLD_POINTS;
 use ministry_tests::sizes::size;
 use ministry_tests::{Cluster, Plan, Program, tree, wait};
@@ -130,13 +130,17 @@ const SECRET: &str = "what only the cluster may show";
 fn leave_a_spool(cluster: &mut Cluster) -> (usize, PathBuf) {
     let before = spools(cluster);
     let victim = cluster.add_mount_with(HOLD_POINTS);
+    kill_with_unsent_files(cluster, victim);
+    (victim, spools(cluster).into_iter().find(|spool| !before.contains(spool)).unwrap())
+}
+
+fn kill_with_unsent_files(cluster: &mut Cluster, victim: usize) {
     let work = cluster.mount(victim).join("work");
     fs::create_dir(&work).unwrap();
     let mut journal = Hold::at(cluster.mount(victim), "journal");
     (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
     journal.await_arrival();
     cluster.mount_process(victim).kill();
-    (victim, spools(cluster).into_iter().find(|spool| !before.contains(spool)).unwrap())
 }
 
 fn whole_files(cluster: &Cluster) -> usize {
@@ -218,6 +222,42 @@ fn a_mount_without_a_spool_sends_a_file_before_its_close_returns() {
     let work = cluster.mount(victim).join("work");
     fs::create_dir(&work).unwrap();
     (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+    cluster.mount_process(victim).kill();
+    assert_eq!(whole_files(&cluster), 10);
+}
+
+/// Returns a disk with XFS, and the mount option that puts the spool there.
+fn disk_for_spools(cluster: &Cluster) -> (LoopDisk, PathBuf, String) {
+    let path = cluster.scratch().join("client-disk");
+    let option = format!("spool={}", path.join("spools").display());
+    (LoopDisk::create(&path, FileSystem::Xfs, Some(320 << 20)), path, option)
+}
+
+#[test]
+fn a_spool_is_sent_although_its_disk_has_filled_up() {
+    let mut cluster = Cluster::light(1);
+    let (_disk, path, option) = disk_for_spools(&cluster);
+    let victim = cluster.add_mount_with(&format!("{HOLD_POINTS},{option}"));
+    let fill = "n=0; for size in 64M 1M 64K 4K; do while fallocate -l $size $n; do n=$((n + 1)); done; done";
+    Program::script(fill).dir(&path).ok();
+    kill_with_unsent_files(&mut cluster, victim);
+    cluster.mount_again_with(victim, &option);
+    assert_eq!(whole_files(&cluster), 10);
+    cluster.unmount_last();
+}
+
+#[test]
+fn a_mount_outlives_the_disk_of_its_spool_and_then_sends_each_file_at_its_close() {
+    let mut cluster = Cluster::light(1);
+    let (disk, _, option) = disk_for_spools(&cluster);
+    let victim = cluster.add_mount_with(&option);
+    let (work, worker) =
+        (cluster.mount(victim).join("work"), cluster.mount_process(victim).process().id());
+    fs::create_dir(&work).unwrap();
+    disk.fail();
+    (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+    assert_eq!(cluster.mount_process(victim).process().id(), worker);
+    assert!(log_of(&mut cluster, victim).contains("the disk of the spool has failed"));
     cluster.mount_process(victim).kill();
     assert_eq!(whole_files(&cluster), 10);
 }
@@ -365,4 +405,22 @@ fn a_small_closed_file_survives_the_death_of_its_mount_and_its_minister() {
     cluster.kill_node(minister);
     cluster.mount_process(1).kill();
     assert_eq!(fs::read_to_string(cluster.mount(0).join("settings")).unwrap(), "new");
+}
+
+#[test]
+fn a_closed_file_replaces_another_one_after_a_crash_of_the_serving_process() {
+    let mut cluster = Cluster::light(1);
+    let [new, old] = ["new", "old"].map(|name| cluster.mount(0).join(name));
+    for number in [0, 2, 5] {
+        fs::write(&old, "old").unwrap();
+        cluster.plain_ctl().arg("sync").arg(cluster.mount(0)).ok();
+        let worker = cluster.mount_process(0).process().id();
+        fs::write(&new, content(number)).unwrap();
+        Program::new("kill").arg("-KILL").arg(worker.to_string()).ok();
+        wait::until_true(GOING_ON, "the next process serves", || {
+            fs::metadata(&old).is_ok() && cluster.mount_process(0).process().id() != worker
+        });
+        fs::rename(&new, &old).unwrap();
+        assert!(fs::read(&old).unwrap() == content(number));
+    }
 }

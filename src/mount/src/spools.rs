@@ -4,6 +4,7 @@
 //! A killed worker can keep that lock, so its successor needs no more. Whoever gets an exclusive lock has found the spool
 //! of a mount that has ended.
 
+mod bus_errors;
 mod mapped;
 
 use std::fs::{DirBuilder, File, TryLockError};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ministry_client::spool::{OpenedSpool, SPOOL_BYTES, Spool, SpoolOwner};
-use ministry_client::{Caching, Client};
+use ministry_client::{Caching, Client, Loss};
 use ministry_fuse::MountSpool;
 use ministry_transport::{Identity, Subject};
 use ministry_types::text::PathText;
@@ -45,6 +46,8 @@ enum Found {
     Unused,
     /// It has steps for this mount.
     Own(OpenedSpool),
+    /// It has such steps, but cannot be opened.
+    Blocked(io::Error),
 }
 
 struct Held {
@@ -216,6 +219,11 @@ impl Spools {
                     });
                 }
                 Ok(Found::Nothing | Found::Unused) => {}
+                Ok(Found::Blocked(error)) => {
+                    tracing::error!(spool = %path.text(), %error,
+                        "the changes in a spool cannot be sent; mount again when its disk is in order");
+                    client.record_loss(Loss::Other);
+                }
                 Err(reason) => {
                     tracing::warn!(spool = %path.text(), %reason, "a spool with unsent changes waits");
                 }
@@ -243,8 +251,11 @@ impl Spools {
         if !may_send {
             return Err(io::Error::other("this mount is read-only"));
         }
-        let opened = Spool::open(&content, Box::new(Mapped::new(file)?), &self.owner, random()?);
-        opened.map(Found::Own).map_err(io::Error::other)
+        let opened = Mapped::new(file).and_then(|memory| {
+            Spool::open(&content, Box::new(memory), &self.owner, random()?)
+                .map_err(io::Error::other)
+        });
+        Ok(opened.map_or_else(Found::Blocked, Found::Own))
     }
 
     /// Removes the spool of this mount, unless it has steps. The sessions must be closed.

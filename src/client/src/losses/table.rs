@@ -37,6 +37,8 @@ pub(super) enum Scope {
 pub(super) enum Due {
     Sync = 1,
     NewName = 2,
+    /// A rename of the file over another one, if no sync has to any more.
+    Replacement = 4,
 }
 
 /// The losses of one inode or scope.
@@ -246,10 +248,14 @@ impl<'a> Table<'a> {
         take(self.set(inode).find(inode)?, due)
     }
 
-    /// Drops the reports to closed files that are not known to have a loss.
+    /// Drops the reports to the syncs of closed files that are not known to have a loss. They still must not replace others.
     pub fn end_suspicions(self) {
-        for set in self.sets() {
-            take(Set::new(set).common, Due::Sync);
+        for common in self.sets().iter().map(|set| Set::new(set).common) {
+            let mark = Mark::load(common);
+            if mark.cause_if(Due::Sync).is_some() {
+                Mark { due: mark.due & !(Due::Sync as u8) | Due::Replacement as u8, ..mark }
+                    .store(common);
+            }
         }
     }
 }

@@ -180,3 +180,14 @@ fn a_loss_from_before_the_mount_is_reported_by_it() {
     record.keep_in(leak(LOSS_RECORD_WORDS));
     assert_eq!([(); 2].map(|()| record.at_sync_of_all()), [Err(FsError::Damaged), Ok(())]);
 }
+
+#[test]
+fn a_suspect_replaces_no_file_although_a_sync_of_everything_has_failed() {
+    let (record, [old, new]) = (LossRecord::default(), [1, 2].map(InodeId));
+    record.record(Loss::AnyData);
+    assert!(record.at_sync_of_all().is_err());
+    record.note_creation(new);
+    assert_eq!(record.at_sync(old, &record.open(), false), Ok(()));
+    assert!(record.is_untold(old));
+    assert_eq!([new, old, old].map(|of| record.at_replacement(of).is_ok()), [true, false, true]);
+}

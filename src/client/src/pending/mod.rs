@@ -61,12 +61,12 @@ impl Pending {
     }
 
     pub fn spool(&self) -> Option<&Arc<Spool>> {
-        self.spool.get()?.as_ref()
+        self.spool.get()?.as_ref().filter(|spool| !spool.has_failed())
     }
 
-    /// Returns whether `close` must send the journal, because this is a mount without a spool.
+    /// Returns whether `close` must send the journal, because this is a mount without a working spool.
     pub fn sends_at_close(&self) -> bool {
-        self.spool.get().is_some_and(Option::is_none)
+        self.spool.get().is_some() && self.spool().is_none()
     }
 
     /// Must precede a request that lets a ministry forget a session. See [`Spool::sync`].

@@ -161,6 +161,27 @@ impl UnloggedWrites {
         }
     }
 
+    /// Returns the reign that has acknowledged the kept writes to a ministry, and the number of the newest one.
+    pub fn newest(&self, ministry: MinistryId) -> Option<(ReignId, u64)> {
+        let ministries = self.ministries.lock();
+        let kept = ministries.get(&ministry)?;
+        Some((kept.told?.1, kept.writes.last_key_value()?.0.0))
+    }
+
+    /// Removes the writes to one file up to a result of [`UnloggedWrites::newest`], because the file was settled after that.
+    pub fn settled(&self, ministry: MinistryId, inode: InodeId, (reign, newest): (ReignId, u64)) {
+        let mut ministries = self.ministries.lock();
+        let Some(kept) = ministries.get_mut(&ministry).filter(|kept| kept.is_of(reign)) else {
+            return;
+        };
+        let is_logged = |&(number, _): &Place, write: &mut UnloggedWrite| {
+            number > RECLAIMED_WRITES && write.operation.routing_inode() == inode
+        };
+        for (_, write) in kept.writes.extract_if(..=(newest, 0), is_logged) {
+            kept.bytes -= bytes(&write);
+        }
+    }
+
     /// Returns whether further writes to a ministry must wait. The limit is per ministry, so that
     /// one that is down does not block the others.
     pub fn is_full(&self, ministry: MinistryId) -> bool {

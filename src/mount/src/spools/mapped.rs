@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::sync::atomic::{Ordering, compiler_fence};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -11,9 +12,12 @@ use ministry_client::spool::{SPOOL_BYTES, SpoolMemory};
 use rustix::fs::{FallocateFlags, IFlags};
 use rustix::mm::{MapFlags, ProtFlags};
 
+use super::bus_errors;
+
 pub struct Mapped {
     file: Arc<File>,
     start: *mut u8,
+    has_failed: AtomicBool,
 }
 
 // SAFETY: the mapping is only written, and a spool gives each byte to one thread at a time.
@@ -22,17 +26,22 @@ unsafe impl Send for Mapped {}
 unsafe impl Sync for Mapped {}
 
 impl Mapped {
-    /// Gives the file all its blocks first, because a store that finds the disk full would end the process.
+    /// Gives the file all its blocks first, because a store that finds the disk full would fail.
     pub fn new(file: File) -> io::Result<Mapped> {
         // Btrfs would need new blocks for each write-back. Other file systems refuse the flag.
         let _or_it_is_not_needed = rustix::fs::ioctl_getflags(&file)
             .and_then(|flags| rustix::fs::ioctl_setflags(&file, flags | IFlags::NOCOW));
-        rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, SPOOL_BYTES as u64)?;
+        // On a full disk, XFS also refuses blocks that the file already has.
+        let found = file.metadata()?;
+        if found.len().min(found.blocks() * 512) < SPOOL_BYTES as u64 {
+            rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, SPOOL_BYTES as u64)?;
+        }
+        bus_errors::install_handler();
         let (anywhere, access) = (std::ptr::null_mut(), ProtFlags::READ | ProtFlags::WRITE);
         // SAFETY: the kernel chooses an unused address.
         let start =
             unsafe { rustix::mm::mmap(anywhere, SPOOL_BYTES, access, MapFlags::SHARED, &file, 0) }?;
-        Ok(Mapped { file: Arc::new(file), start: start.cast() })
+        Ok(Mapped { file: Arc::new(file), start: start.cast(), has_failed: AtomicBool::new(false) })
     }
 }
 
@@ -46,10 +55,19 @@ impl Drop for Mapped {
 impl SpoolMemory for Mapped {
     fn write(&self, offset: usize, bytes: &[u8]) {
         assert!(offset <= SPOOL_BYTES && bytes.len() <= SPOOL_BYTES - offset);
-        compiler_fence(Ordering::SeqCst);
         // SAFETY: the bytes are within the mapping, to which no reference exists.
-        unsafe { self.start.add(offset).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
-        compiler_fence(Ordering::SeqCst);
+        let is_stored = unsafe {
+            bus_errors::store((self.start, SPOOL_BYTES), offset, bytes, &self.has_failed)
+        };
+        if !is_stored {
+            tracing::error!(
+                "the disk of the spool has failed or is full, so each close now waits for the cluster"
+            );
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::SeqCst)
     }
 
     fn sync(&self) -> BoxFuture<'static, io::Result<()>> {

@@ -102,7 +102,7 @@ impl Syncer {
         let log = async |_| {
             // If the steps are refused, the record of losses has those of this file.
             OptionFuture::from(journal.as_ref().map(|journal| journal.flush())).await;
-            if must_settle { self.settle(inode, is_in_contact).await } else { Ok(()) }
+            if must_settle { self.settle(inode, false).await } else { Ok(()) }
         };
         Box::pin(timed("close", log)).await?;
         file.logged_at_close.fetch_max(changes, Ordering::AcqRel);
@@ -176,8 +176,22 @@ impl Syncer {
     /// Waits until the writes to a file are logged, or the file is gone.
     async fn settle(&self, inode: InodeId, data_only: bool) -> Result<(), FsError> {
         let settle = Operation::Settle { inode, data_only };
+        let sessions = &self.metadata.sessions;
+        let kept = sessions.open_session_of(inode).filter(|_| !data_only).and_then(|session| {
+            Some((
+                session.id,
+                session.ministry,
+                sessions.pending.unlogged.newest(session.ministry)?,
+            ))
+        });
         match self.metadata.change_in(&Caller::root(), settle).await {
-            Ok((owner, _)) => self.metadata.settle_former_owners(inode, owner).await,
+            Ok((owner, _)) => {
+                // Otherwise a crash in the next second would count these writes as lost.
+                if let Some((_, ministry, newest)) = kept.filter(|(asked, ..)| *asked == owner) {
+                    sessions.pending.unlogged.settled(ministry, inode, newest);
+                }
+                self.metadata.settle_former_owners(inode, owner).await;
+            }
             Err(FsError::Stale | FsError::NotFound) => {}
             Err(error) => return Err(error),
         }

@@ -41,6 +41,11 @@ pub trait SpoolMemory: Send + Sync + 'static {
 
     /// Returns when the disk has all stores.
     fn sync(&self) -> BoxFuture<'static, std::io::Result<()>>;
+
+    /// Returns whether the disk has refused a store. No later one reaches it.
+    fn has_failed(&self) -> bool {
+        false
+    }
 }
 
 /// The mounts that may send the steps in a spool.
@@ -205,6 +210,11 @@ impl Spool {
         let has_no_header = content.iter().all(|byte| *byte == 0);
         let is_whole = content.len() == SPOOL_BYTES && Header::decode(content).is_ok();
         has_no_header || (is_whole && format::record_starts(content).next().is_none())
+    }
+
+    /// Returns whether new records no longer outlive the process.
+    pub fn has_failed(&self) -> bool {
+        self.memory.has_failed()
     }
 
     /// Returns whether all records are released.
