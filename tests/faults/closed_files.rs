@@ -33,7 +33,10 @@ const PROGRAMS: &str = r#"
     mv source/* "$THERE/moved" &
     tar -xvf all.tar -C "$THERE/unpacked" > unpacked 2> tar-errors &
     commit() {
-        echo "$1" >> list; git add list; git -c user.name=t -c user.email=t@localhost commit -qm "$1"
+        echo "$1" >> list
+        # If its lstat fails, git add only prints that, and exits with 0.
+        complaint=$(git add list 2>&1); [ -z "$complaint" ]
+        git -c user.name=t -c user.email=t@localhost commit -qm "$1"
     }
     (cd "$THERE/git"; for n in $(seq 15); do commit "$n"; echo "$n"; done) > committed &
     wait"#;

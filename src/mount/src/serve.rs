@@ -87,7 +87,14 @@ async fn serve(
             client.use_spool(spools.own(client.lineage().instance).map(|own| own.opened));
             spools.send_others(&client, !options.read_only, &mut tasks);
         });
-        let why = async |_| contact.no_minister(&plan.source.path).await;
+        let why = async |_| {
+            const SLOW: &str = "the changes in a spool are not all sent yet; mount again if the link is only slow, otherwise";
+            let mut failure = contact.no_minister(&plan.source.path).await;
+            if spools.is_sending_others() {
+                failure.error = failure.error.context(SLOW);
+            }
+            failure
+        };
         // Its first call waits until those spools are sent.
         let root = tokio::select! {
             root = patience.repeat(|| find_root(&client, plan), why) => root,

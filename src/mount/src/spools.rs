@@ -11,7 +11,7 @@ use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ministry_client::spool::{OpenedSpool, SPOOL_BYTES, Spool, SpoolOwner};
@@ -36,6 +36,8 @@ pub struct Spools {
     /// The mount makes changes that it sends later. A read-only one can be remounted.
     has_journals: bool,
     own: Option<Held>,
+    /// Those of earlier mounts that this one sends.
+    others: Vec<Weak<Spool>>,
 }
 
 /// What a starting mount finds in a file of the folder.
@@ -144,7 +146,7 @@ impl Spools {
         let owner = SpoolOwner { cluster: peer.cluster, client, source, secret };
         let has_journals =
             plan.options.caching() == Caching::Full && plan.options.snapshot.is_none();
-        Spools { folder: folder(plan), owner, has_journals, own: None }
+        Spools { folder: folder(plan), owner, has_journals, own: None, others: Vec::new() }
     }
 
     /// Opens or creates the spool of this mount. `None`: it needs none, or can have none. Blocks.
@@ -191,7 +193,7 @@ impl Spools {
     }
 
     /// Looks at the spools of mounts that have ended. If `may_send`, begins to send those that belong to this one. Blocks.
-    pub fn send_others(&self, client: &Client, may_send: bool, tasks: &mut JoinSet<()>) {
+    pub fn send_others(&mut self, client: &Client, may_send: bool, tasks: &mut JoinSet<()>) {
         let Some(entries) = self.folder.as_ref().ok().and_then(|of| of.read_dir().ok()) else {
             return;
         };
@@ -209,6 +211,7 @@ impl Spools {
                 Ok(Found::Own(opened)) => {
                     report(&path, &opened);
                     let held = Held { path, spool: Arc::clone(&opened.spool) };
+                    self.others.push(Arc::downgrade(&opened.spool));
                     if let steps @ 1.. = client.send_spool(opened) {
                         tracing::warn!(spool = %held.path.text(), steps,
                             "a spool has changes from before the cluster was revived; they are kept, and never applied");
@@ -229,6 +232,11 @@ impl Spools {
                 }
             }
         }
+    }
+
+    /// Returns whether the spool of an earlier mount still has steps for this one.
+    pub fn is_sending_others(&self) -> bool {
+        self.others.iter().filter_map(Weak::upgrade).any(|spool| !spool.is_empty())
     }
 
     /// Opens a spool, unless it is in use. Removes it if it has no steps.
