@@ -237,9 +237,7 @@ impl LossRecord {
 
     /// Fails a rename once if its source has a loss that nobody was told of. The file must not replace a whole one.
     pub fn at_replacement(&self, source: InodeId) -> Result<(), FsError> {
-        self.report(0, |table| {
-            table.take(source, Due::Sync).or(table.take(source, Due::Replacement))
-        })
+        self.report(0, |table| table.take(source, Due::Sync))
     }
 
     /// Fails the `fsync` of a directory once after a loss. The lost names may be in any directory by now.
@@ -255,7 +253,7 @@ impl LossRecord {
         self.report(0, |table| table.take(directory, Due::NewName))
     }
 
-    /// Fails a sync of everything once after any loss. Closed files that were only suspects then fail no `fsync` any more.
+    /// Fails a sync of everything once after any loss. That report also ends the suspicions of closed files.
     pub fn at_sync_of_all(&self) -> Result<(), FsError> {
         self.report(0, |table| {
             let cause = table.take_scope(Scope::Client)?;
@@ -267,8 +265,7 @@ impl LossRecord {
 
     /// Returns whether [`LossRecord::at_replacement`] would fail.
     pub fn is_untold(&self, inode: InodeId) -> bool {
-        let cause = |mark: Mark| mark.cause_if(Due::Sync).or(mark.cause_if(Due::Replacement));
-        self.report(0, |table| cause(table.of(inode))).is_err()
+        self.report(0, |table| table.of(inode).cause_if(Due::Sync)).is_err()
     }
 
     /// Returns whether an open file has a loss since its open that no `fsync` of it has reported.

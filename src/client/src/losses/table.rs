@@ -37,8 +37,6 @@ pub(super) enum Scope {
 pub(super) enum Due {
     Sync = 1,
     NewName = 2,
-    /// A rename of the file over another one, if no sync has to any more.
-    Replacement = 4,
 }
 
 /// The losses of one inode or scope.
@@ -149,8 +147,8 @@ impl<'a> Set<'a> {
     /// Gives an inode the way whose loss matters least.
     fn displace(&self, inode: InodeId) -> &'a AtomicU64 {
         let weight = |[_, mark]: &&[AtomicU64; 2]| {
-            let Mark { number, due, .. } = Mark::load(mark);
-            (due != 0, number)
+            let Mark { number, due, is_new, .. } = Mark::load(mark);
+            (due != 0, number, is_new)
         };
         let [of, mark] = self.ways.iter().min_by_key(weight).expect("a set has ways");
         add(self.common, Mark::load(mark));
@@ -248,14 +246,10 @@ impl<'a> Table<'a> {
         take(self.set(inode).find(inode)?, due)
     }
 
-    /// Drops the reports to the syncs of closed files that are not known to have a loss. They still must not replace others.
+    /// Drops the reports to closed files that are not known to have a loss.
     pub fn end_suspicions(self) {
-        for common in self.sets().iter().map(|set| Set::new(set).common) {
-            let mark = Mark::load(common);
-            if mark.cause_if(Due::Sync).is_some() {
-                Mark { due: mark.due & !(Due::Sync as u8) | Due::Replacement as u8, ..mark }
-                    .store(common);
-            }
+        for set in self.sets() {
+            take(Set::new(set).common, Due::Sync);
         }
     }
 }

@@ -182,12 +182,18 @@ fn a_loss_from_before_the_mount_is_reported_by_it() {
 }
 
 #[test]
-fn a_suspect_replaces_no_file_although_a_sync_of_everything_has_failed() {
-    let (record, [old, new]) = (LossRecord::default(), [1, 2].map(InodeId));
+fn files_that_are_created_after_a_loss_are_no_suspects() {
+    let (record, new) = (LossRecord::default(), (1..=10_000).map(InodeId));
+    record.record(Loss::AnyData);
+    new.clone().for_each(|inode| record.note_creation(inode));
+    assert_eq!(new.filter(|inode| record.is_untold(*inode)).count(), 0);
+    assert!(record.is_untold(InodeId(20_000)));
+}
+
+#[test]
+fn no_rename_fails_for_a_suspicion_that_a_sync_of_everything_has_reported() {
+    let record = LossRecord::default();
     record.record(Loss::AnyData);
     assert!(record.at_sync_of_all().is_err());
-    record.note_creation(new);
-    assert_eq!(record.at_sync(old, &record.open(), false), Ok(()));
-    assert!(record.is_untold(old));
-    assert_eq!([new, old, old].map(|of| record.at_replacement(of).is_ok()), [true, false, true]);
+    assert!((1..=10_000).all(|inode| record.at_replacement(InodeId(inode)).is_ok()));
 }
