@@ -265,6 +265,50 @@ fn a_mount_outlives_the_disk_of_its_spool_and_then_sends_each_file_at_its_close(
     assert_eq!(whole_files(&cluster), 10);
 }
 
+#[test]
+fn a_mount_notices_that_the_disk_of_its_spool_has_failed_under_dirty_pages() {
+    let mut cluster = Cluster::light(1);
+    let (disk, _, option) = disk_for_spools(&cluster);
+    let victim = cluster.add_mount_with(&option);
+    let work = cluster.mount(victim).join("work");
+    fs::create_dir(&work).unwrap();
+    // These steps need more pages than the later ones, so no later store causes a page fault.
+    (10..200).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+    wait::until_true(GOING_ON, "they are sent", || cluster.mount(0).join("work/199").exists());
+    disk.fail();
+    sleep(Duration::from_millis(200));
+    (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+    assert!(log_of(&mut cluster, victim).contains("the disk of the spool has failed"));
+    cluster.mount_process(victim).kill();
+    assert_eq!(whole_files(&cluster), 10);
+}
+
+#[test]
+fn a_mount_fails_its_sync_if_its_changes_wait_on_a_read_only_disk() {
+    let mut cluster = Cluster::light(1);
+    let (_disk, path, option) = disk_for_spools(&cluster);
+    let victim = cluster.add_mount_with(&format!("{HOLD_POINTS},{option}"));
+    kill_with_unsent_files(&mut cluster, victim);
+    let remount = |mode: &str| {
+        let mut command = Command::new("mount");
+        command
+            .args(["-o", &format!("remount,{mode}")])
+            .arg(&path)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    wait::until_true(GOING_ON, "the killed processes close the spool", || remount("ro"));
+    let heir = cluster.mount_again_with(victim, &option);
+    cluster.plain_ctl().arg("sync").arg(cluster.mount(heir)).fails();
+    cluster.unmount_last();
+    assert!(remount("rw"));
+    cluster.mount_again_with(victim, &option);
+    assert_eq!(whole_files(&cluster), 10);
+    cluster.unmount_last();
+}
+
 fn on_loop_disks() -> Cluster {
     let cluster = Cluster::with(Plan { nodes: 3, mounts: 0, loop_disks: true, ..Plan::default() });
     cluster.wait_until_healthy();

@@ -88,7 +88,7 @@ async fn serve(
             spools.send_others(&client, !options.read_only, &mut tasks);
         });
         let why = async |_| {
-            const SLOW: &str = "the changes in a spool are not all sent yet; mount again if the link is only slow, otherwise";
+            const SLOW: &str = "the changes in a spool are not all sent yet; mount again with a longer timeout if the link is only slow, otherwise";
             let mut failure = contact.no_minister(&plan.source.path).await;
             if spools.is_sending_others() {
                 failure.error = failure.error.context(SLOW);

@@ -7,7 +7,7 @@
 mod bus_errors;
 mod mapped;
 
-use std::fs::{DirBuilder, File, TryLockError};
+use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ enum Found {
     Unused,
     /// It has steps for this mount.
     Own(OpenedSpool),
-    /// It has such steps, but cannot be opened.
+    /// It has such steps, or may have, but cannot be opened.
     Blocked(io::Error),
 }
 
@@ -98,10 +98,10 @@ fn prepare(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn open(path: &Path, may_create: bool) -> io::Result<File> {
+fn for_reading() -> OpenOptions {
     let mut options = File::options();
-    options.read(true).write(true).create(may_create).mode(0o600);
-    options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
+    options.read(true).mode(0o600).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+    options
 }
 
 /// Waits while another mount looks at the file, but not while it sends the steps in it. That can take as long as an outage.
@@ -167,7 +167,7 @@ impl Spools {
         prepare(folder)?;
         let path = folder.join(format!("{instance:016x}.{EXTENSION}"));
         let file = loop {
-            let file = open(&path, true)?;
+            let file = for_reading().write(true).create(true).open(&path)?;
             lock_own(&file)?;
             // Another mount may have taken it for the spool of one that has ended.
             if file.metadata()?.nlink() > 0 {
@@ -202,7 +202,11 @@ impl Spools {
         // The older one first, because the other may build on it.
         paths.sort_by_cached_key(|path| path.metadata().and_then(|of| of.modified()).ok());
         for path in paths {
-            let found = self.adopt(&path, may_send);
+            let found = self.adopt(&path, may_send).or_else(|error| match error.raw_os_error() {
+                // A spool that cannot be read may be for this mount.
+                Some(libc::EIO) if may_send => Ok(Found::Blocked(error)),
+                _ => Err(error),
+            });
             if may_send && matches!(found, Ok(Found::Unused | Found::Own(_))) {
                 // Its mount has died, so nobody has synced the files that it closed last.
                 client.adopt_unsynced(None);
@@ -241,9 +245,11 @@ impl Spools {
 
     /// Opens a spool, unless it is in use. Removes it if it has no steps.
     fn adopt(&self, path: &Path, may_send: bool) -> io::Result<Found> {
-        let file = match open(path, false) {
+        let (file, refusal) = match for_reading().write(true).open(path) {
+            Ok(file) => (file, None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Found::Nothing),
-            file => file?,
+            // A read-only disk still shows whether this mount lacks changes.
+            Err(error) => (for_reading().open(path)?, Some(error)),
         };
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => return Ok(Found::Nothing),
@@ -258,6 +264,8 @@ impl Spools {
         Spool::check_owner(&content, &self.owner).map_err(io::Error::other)?;
         if !may_send {
             return Err(io::Error::other("this mount is read-only"));
+        } else if let Some(error) = refusal {
+            return Ok(Found::Blocked(error));
         }
         let opened = Mapped::new(file).and_then(|memory| {
             Spool::open(&content, Box::new(memory), &self.owner, random()?)

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -14,10 +15,28 @@ use rustix::mm::{MapFlags, ProtFlags};
 
 use super::bus_errors;
 
+/// Shortest interval between two checks of the disk.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+
 pub struct Mapped {
     file: Arc<File>,
     start: *mut u8,
-    has_failed: AtomicBool,
+    has_failed: Arc<AtomicBool>,
+    mapped_at: Instant,
+    /// The number of the last [`PROBE_INTERVAL`] with a check.
+    probed: AtomicU64,
+}
+
+fn report_failure() {
+    tracing::error!(
+        "the disk of the spool has failed or is full, so each close now waits for the cluster"
+    );
+}
+
+fn give_up(has_failed: &AtomicBool) {
+    if !has_failed.swap(true, Ordering::SeqCst) {
+        report_failure();
+    }
 }
 
 // SAFETY: the mapping is only written, and a spool gives each byte to one thread at a time.
@@ -41,7 +60,22 @@ impl Mapped {
         // SAFETY: the kernel chooses an unused address.
         let start =
             unsafe { rustix::mm::mmap(anywhere, SPOOL_BYTES, access, MapFlags::SHARED, &file, 0) }?;
-        Ok(Mapped { file: Arc::new(file), start: start.cast(), has_failed: AtomicBool::new(false) })
+        Ok(Mapped {
+            file: Arc::new(file),
+            start: start.cast(),
+            has_failed: Arc::default(),
+            mapped_at: Instant::now(),
+            probed: AtomicU64::new(0),
+        })
+    }
+
+    /// A store to a page that is already dirty succeeds on a failed file system too. A change of the file's times does not.
+    fn probe(&self) {
+        let interval = self.mapped_at.elapsed().div_duration_f64(PROBE_INTERVAL) as u64;
+        let is_due = self.probed.fetch_max(interval, Ordering::Relaxed) < interval;
+        if is_due && !self.has_failed() && self.file.set_modified(SystemTime::now()).is_err() {
+            give_up(&self.has_failed);
+        }
     }
 }
 
@@ -60,10 +94,9 @@ impl SpoolMemory for Mapped {
             bus_errors::store((self.start, SPOOL_BYTES), offset, bytes, &self.has_failed)
         };
         if !is_stored {
-            tracing::error!(
-                "the disk of the spool has failed or is full, so each close now waits for the cluster"
-            );
+            report_failure();
         }
+        self.probe();
     }
 
     fn has_failed(&self) -> bool {
@@ -71,7 +104,8 @@ impl SpoolMemory for Mapped {
     }
 
     fn sync(&self) -> BoxFuture<'static, io::Result<()>> {
-        let file = Arc::clone(&self.file);
-        async { tokio::task::spawn_blocking(move || file.sync_data()).await? }.boxed()
+        let (file, has_failed) = (Arc::clone(&self.file), Arc::clone(&self.has_failed));
+        let sync = move || file.sync_data().inspect_err(|_| give_up(&has_failed));
+        async { tokio::task::spawn_blocking(sync).await? }.boxed()
     }
 }
