@@ -15,13 +15,15 @@ const MINISTRIES_MAX: usize = 5;
 /// The ministry of the root directory.
 const FIRST: u64 = 1;
 /// Why an order may be refused: another order or a fault has come first.
-const RACES: [&str; 6] = [
+const RACES: [&str; 7] = [
     "already the root",
     "is migrating",
     "at the same time",
     "belongs to ministry",
     "there is no ministry",
     "needs three nodes",
+    // A fault has hit the node that took the order.
+    "may or may not have been applied",
 ];
 
 pub fn split(scene: &Scene, random: &mut SmallRng) -> bool {

@@ -59,7 +59,7 @@ pub fn kill(stage: &mut Stage<'_>) -> Option<()> {
     std::mem::forget(data::forget(stage, |file| file.who.mount == mount));
     std::mem::forget(stage.mounts[mount].client.take());
     stage.pass(SESSION_TIMEOUT.as_millis() as u64)?;
-    stage.grace_ends = crate::trace::tick() + 1000 * crate::world::GRACE_SECONDS as u64;
+    begin_grace(stage);
     await_ephemerals(stage, mount)?;
     let mut is_lost = false;
     for (at, inode) in unsynced {
@@ -116,8 +116,14 @@ pub fn crash(stage: &mut Stage<'_>) -> Option<()> {
         spool.until_empty().await;
         client.sync_all().await
     })?;
-    stage.grace_ends = crate::trace::tick() + 1000 * crate::world::GRACE_SECONDS as u64;
+    begin_grace(stage);
     Some(())
+}
+
+/// Notes how long the ministries may keep removed files for a dead mount. A failover can postpone the end of its session.
+fn begin_grace(stage: &mut Stage<'_>) {
+    let seconds = u64::from(crate::world::GRACE_SECONDS) + SESSION_TIMEOUT.as_secs();
+    stage.grace_ends = crate::trace::tick() + 1000 * seconds;
 }
 
 fn holds_ephemerals(stage: &Stage<'_>, mount: usize) -> bool {
