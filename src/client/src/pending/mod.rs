@@ -66,7 +66,12 @@ impl Pending {
 
     /// Returns whether `close` must send the journal, because this is a mount without a working spool.
     pub fn sends_at_close(&self) -> bool {
-        self.spool.get().is_some() && self.spool().is_none()
+        self.is_of_mount() && self.spool().is_none()
+    }
+
+    /// Returns whether the client belongs to a mount. Only a mount is given a spool, or told that it has none.
+    pub fn is_of_mount(&self) -> bool {
+        self.spool.get().is_some()
     }
 
     /// Must precede a request that lets a ministry forget a session. See [`Spool::sync`].

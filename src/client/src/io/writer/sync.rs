@@ -102,7 +102,9 @@ impl Syncer {
         let log = async |_| {
             // If the steps are refused, the record of losses has those of this file.
             OptionFuture::from(journal.as_ref().map(|journal| journal.flush())).await;
-            if must_settle { self.settle(inode, false).await } else { Ok(()) }
+            // The successor of a mount's process takes unlogged times for lost writes too.
+            let data_only = is_in_contact && !sessions.pending.is_of_mount();
+            if must_settle { self.settle(inode, data_only).await } else { Ok(()) }
         };
         Box::pin(timed("close", log)).await?;
         file.logged_at_close.fetch_max(changes, Ordering::AcqRel);
@@ -177,7 +179,8 @@ impl Syncer {
     async fn settle(&self, inode: InodeId, data_only: bool) -> Result<(), FsError> {
         let settle = Operation::Settle { inode, data_only };
         let sessions = &self.metadata.sessions;
-        let kept = sessions.open_session_of(inode).filter(|_| !data_only).and_then(|session| {
+        let forgets = !data_only && sessions.pending.is_of_mount();
+        let kept = sessions.open_session_of(inode).filter(|_| forgets).and_then(|session| {
             Some((
                 session.id,
                 session.ministry,
