@@ -20,7 +20,7 @@ pub mod ministries;
 pub mod nodes;
 pub mod operator;
 mod options;
-pub mod surveys;
+pub mod outdated;
 pub mod paths;
 pub mod president;
 pub mod quotas;

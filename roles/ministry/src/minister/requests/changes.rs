@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ministry_namespace::{Affected, Claim, Command, CommandReply};
-use ministry_types::operations::{JournalStep, Operation, Outcome, SetAttributes};
-use ministry_types::pages::PageMode;
+use ministry_types::operations::{JournalStep, Operation, Outcome};
 use ministry_types::{ClientId, FileKind, FsError, SessionId, Timestamp, mutant};
 use ministry_wire::minister::{
     ChangeReply, ChangeRequest, JournalReply, JournalRequest, OwnDirectory, Refusal, RequestId,
@@ -103,14 +102,6 @@ impl Minister {
         request: ChangeRequest,
         is_logging: Option<&AtomicBool>,
     ) -> Result<ChangeReply, Refusal> {
-        let _visit = match &request.operation {
-            Operation::WriteInline { inode, .. }
-            | Operation::SpaceInline { inode, .. }
-            | Operation::SetAttributes { inode, set: SetAttributes { size: Some(_), .. } } => {
-                Some(self.reign.pages.visit(request.id.session, *inode, PageMode::Exclusive).await?)
-            }
-            _ => None,
-        };
         // No snapshot has locks, and a change that is under way can wait for one to be returned.
         let _pass = match request.operation.is_about_locks() {
             true => None,
