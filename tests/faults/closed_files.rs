@@ -276,6 +276,7 @@ fn a_mount_notices_that_the_disk_of_its_spool_has_failed_under_dirty_pages() {
     (10..200).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
     wait::until_true(GOING_ON, "they are sent", || cluster.mount(0).join("work/199").exists());
     disk.fail();
+    // Sleep: the mount probes the disk of its spool at most every 0.1 s, and nothing shows when that time is over.
     sleep(Duration::from_millis(200));
     (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
     assert!(log_of(&mut cluster, victim).contains("the disk of the spool has failed"));
