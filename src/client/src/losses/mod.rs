@@ -20,7 +20,7 @@
 //! # Failure modes
 //!
 //! The record has a fixed size. An inode that is displaced from it passes its loss on to all inodes with the same hash.
-//! Its open files are still told, but the first `fsync` of any of these inodes takes the report that was due to a closed file.
+//! Each of them is then a suspect with a report of its own, until a sync of everything has reported the loss.
 
 mod table;
 #[cfg(test)]

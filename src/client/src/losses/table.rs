@@ -48,8 +48,8 @@ pub(super) struct Mark {
     cause: u8,
     /// The bits of [`Due`].
     due: u8,
-    /// The inode is newer than the common mark of its set.
-    is_new: bool,
+    /// The common mark of its set does not concern the inode: it is newer, or has copied that mark.
+    is_exempt: bool,
     /// Data is lost for certain, and not only perhaps.
     pub is_certain: bool,
 }
@@ -67,18 +67,18 @@ impl Mark {
 
     fn load(word: &AtomicU64) -> Mark {
         let word = word.load(Ordering::Acquire);
-        let [due, cause, is_new, is_certain, ..] = word.to_le_bytes();
+        let [due, cause, is_exempt, is_certain, ..] = word.to_le_bytes();
         Mark {
             number: (word >> 32) as u32,
             cause,
             due,
-            is_new: is_new > 0,
+            is_exempt: is_exempt > 0,
             is_certain: is_certain > 0,
         }
     }
 
     fn store(self, word: &AtomicU64) {
-        let low = [self.due, self.cause, self.is_new.into(), self.is_certain.into()];
+        let low = [self.due, self.cause, self.is_exempt.into(), self.is_certain.into()];
         let low = u64::from(u32::from_le_bytes(low));
         word.store(u64::from(self.number) << 32 | low, Ordering::Release);
     }
@@ -87,7 +87,7 @@ impl Mark {
     pub fn merged(self, other: Mark) -> Mark {
         let newer = if (other.number, other.due) > (self.number, self.due) { other } else { self };
         let (due, is_certain) = (self.due | other.due, self.is_certain || other.is_certain);
-        Mark { due, is_certain, is_new: self.is_new, ..newer }
+        Mark { due, is_certain, is_exempt: self.is_exempt, ..newer }
     }
 
     fn cause(self) -> FsError {
@@ -133,13 +133,13 @@ impl<'a> Set<'a> {
 
     /// Returns the common mark, unless it does not concern this inode.
     fn common_for(&self, inode: InodeId) -> Option<&'a AtomicU64> {
-        self.find(inode).is_none_or(|own| !Mark::load(own).is_new).then_some(self.common)
+        self.find(inode).is_none_or(|own| !Mark::load(own).is_exempt).then_some(self.common)
     }
 
     /// Adds a loss that may be that of any of its inodes.
     fn add_common(&self, mark: Mark) {
-        for [_, own] in self.ways.iter().filter(|[_, own]| Mark::load(own).is_new) {
-            Mark { is_new: false, ..Mark::load(own) }.store(own);
+        for [_, own] in self.ways.iter().filter(|[_, own]| Mark::load(own).is_exempt) {
+            Mark { is_exempt: false, ..Mark::load(own) }.store(own);
         }
         add(self.common, mark);
     }
@@ -147,8 +147,8 @@ impl<'a> Set<'a> {
     /// Gives an inode the way whose loss matters least.
     fn displace(&self, inode: InodeId) -> &'a AtomicU64 {
         let weight = |[_, mark]: &&[AtomicU64; 2]| {
-            let Mark { number, due, is_new, .. } = Mark::load(mark);
-            (due != 0, number, is_new)
+            let Mark { number, due, is_exempt, .. } = Mark::load(mark);
+            (due != 0, number, is_exempt)
         };
         let [of, mark] = self.ways.iter().min_by_key(weight).expect("a set has ways");
         add(self.common, Mark::load(mark));
@@ -231,14 +231,20 @@ impl<'a> Table<'a> {
     pub fn exempt(self, inode: InodeId) {
         let set = self.set(inode);
         if Mark::load(set.common).due != 0 && set.find(inode).is_none() {
-            Mark { is_new: true, ..Mark::default() }.store(set.displace(inode));
+            Mark { is_exempt: true, ..Mark::default() }.store(set.displace(inode));
         }
     }
 
-    /// Returns the cause of a loss that this call must report. No later call has to.
+    /// Returns the cause of a loss that this call must report. No later call has to for this inode.
     pub fn take(self, inode: InodeId, due: Due) -> Option<FsError> {
-        let common = self.set(inode).common_for(inode).and_then(|common| take(common, due));
-        self.take_own(inode, due).or(common)
+        let set = self.set(inode);
+        let common = set.common_for(inode).map(Mark::load);
+        // The common mark stays, because the loss may be that of another inode.
+        if let Some(common) = common.filter(|common| common.cause_if(due).is_some()) {
+            let own = set.find(inode).unwrap_or_else(|| set.displace(inode));
+            Mark { is_exempt: true, ..Mark::load(own).merged(common) }.store(own);
+        }
+        self.take_own(inode, due)
     }
 
     /// As [`Table::take`], but leaves a report that may be due to another inode.
@@ -246,10 +252,11 @@ impl<'a> Table<'a> {
         take(self.set(inode).find(inode)?, due)
     }
 
-    /// Drops the reports to closed files that are not known to have a loss.
+    /// Drops the reports to closed files and directories that are not known to have a loss.
     pub fn end_suspicions(self) {
         for set in self.sets() {
             take(Set::new(set).common, Due::Sync);
+            take(Set::new(set).common, Due::NewName);
         }
     }
 }

@@ -197,3 +197,15 @@ fn no_rename_fails_for_a_suspicion_that_a_sync_of_everything_has_reported() {
     assert!(record.at_sync_of_all().is_err());
     assert!((1..=10_000).all(|inode| record.at_replacement(InodeId(inode)).is_ok()));
 }
+
+#[test]
+fn no_file_takes_the_report_of_another() {
+    let (record, files) = (LossRecord::default(), (1..100_000).map(InodeId));
+    record.record(Loss::AnyData);
+    for file in files.clone() {
+        assert_eq!([(); 2].map(|()| record.at_replacement(file).is_ok()), [false, true]);
+    }
+    let overflowing = LossRecord::default();
+    files.clone().for_each(|file| overflowing.record(Loss::Unsynced(file)));
+    assert_eq!(files.filter(|file| overflowing.at_replacement(*file).is_ok()).count(), 0);
+}
