@@ -4,7 +4,7 @@
 //! too. One sample of a node would only show where they are in their cycles. So an attribute is
 //! overwritten until the log is full, and a node's figures are the means over further cycles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -25,9 +25,9 @@ const BALLAST: &str = "user.ballast";
 /// The samples span several of the intervals at which processes return free memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Figures by name.
+/// Figures by name, and all metric series that they count.
 #[derive(Default)]
-pub struct Footprint(BTreeMap<String, f64>);
+pub struct Footprint(BTreeMap<String, f64>, BTreeSet<String>);
 
 impl Footprint {
     pub fn at_rest(scene: &Scene) -> Footprint {
@@ -67,6 +67,7 @@ impl Footprint {
         for (name, value) in &self.0 {
             println!("{name:32} {:8.1} {value:8.1}", warm.0[name]);
         }
+        self.1.difference(&warm.1).for_each(|series| println!("new: {series}"));
         let has_grown = |name: &&String| self.0[*name] > warm.0[*name] * GROWTH_MAX;
         let grown: Vec<&String> = self.0.keys().filter(has_grown).collect();
         assert!(grown.is_empty(), "grown by more than a fifth: {grown:?}");
@@ -98,16 +99,22 @@ impl Footprint {
 
     fn add_metrics(&mut self, cluster: &Cluster) {
         let ports = cluster.ports();
-        self.add(format!("series of node {SURVIVOR}"), series(&ports.metrics(SURVIVOR)));
+        self.add_series(&format!("node {SURVIVOR}"), &ports.metrics(SURVIVOR));
         // A new worker inherits no series. It has those of the few calls that happen to reach it.
         for mount in (0..MOUNTS).filter(|mount| *mount != UPGRADED) {
-            self.add(format!("series of mount {mount}"), series(&ports.spare(mount)));
+            self.add_series(&format!("mount {mount}"), &ports.spare(mount));
         }
         let intervals = wait::until(PATIENCE, "the president counts the intervals", || {
             let name = "ministry_president_ownership_intervals";
             Some(cluster.metric(cluster.president(), name)).filter(|count| *count > 0.0)
         });
         self.add("intervals of the map".to_owned(), intervals);
+    }
+
+    fn add_series(&mut self, process: &str, address: &str) {
+        let all = series(address);
+        self.add(format!("series of {process}"), all.len() as f64);
+        self.1.extend(all.iter().map(|series| format!("{process}: {series}")));
     }
 
     fn add(&mut self, name: String, value: f64) {
@@ -153,9 +160,17 @@ fn disk_use(path: &Path) -> u64 {
     below + fs::symlink_metadata(path).map_or(0, |of| of.blocks() * 512)
 }
 
-fn series(address: &str) -> f64 {
+/// A histogram counts once. Otherwise the buckets of a role that a node takes for the first time would look like a leak,
+/// and hide a leak of gauges.
+fn series(address: &str) -> Vec<String> {
     let (mut stream, mut page) = (TcpStream::connect(address).unwrap(), String::new());
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").unwrap();
     stream.read_to_string(&mut page).unwrap();
-    page.lines().filter(|line| line.starts_with("ministry_")).count() as f64
+    let all = page.lines().filter(|line| line.starts_with("ministry_"));
+    let is_part = |series: &str| {
+        let name = series.split('{').next().unwrap();
+        name.ends_with("_bucket") || name.ends_with("_sum")
+    };
+    let all = all.map(|line| line.rsplit_once(' ').unwrap().0);
+    all.filter(|series| !is_part(series)).map(str::to_owned).collect()
 }
