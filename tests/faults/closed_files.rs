@@ -229,6 +229,31 @@ fn a_mount_without_a_spool_sends_a_file_before_its_close_returns() {
     assert_eq!(whole_files(&cluster), 10);
 }
 
+#[test]
+fn a_mount_without_a_spool_sends_a_change_of_names_or_rights_before_its_call_returns() {
+    let mut cluster = Cluster::light(1);
+    let changes = [
+        ("mv file other", "test -e other"),
+        ("ln file other", "test -e other"),
+        ("ln -s file other", "test -L other"),
+        ("mkdir other", "test -d other"),
+        ("rm file", "test ! -e file"),
+        ("chmod 600 file", "test $(stat -c %a file) = 600"),
+    ];
+    let victim = cluster.add_mount_with("spool=/proc/nowhere");
+    for (number, (change, check)) in changes.into_iter().enumerate() {
+        let [work, elsewhere] = [victim, 0].map(|of| cluster.mount(of).join(number.to_string()));
+        fs::create_dir(&work).unwrap();
+        let worker = cluster.mount_process(victim).process().id();
+        let script = format!("echo text > file; {change}; kill -KILL {worker}");
+        Program::script(&script).dir(&work).ok();
+        wait::until_true(GOING_ON, "the next process serves", || {
+            fs::read_dir(&work).is_ok() && cluster.mount_process(victim).process().id() != worker
+        });
+        Program::script(check).dir(&elsewhere).ok();
+    }
+}
+
 /// Returns a disk with XFS, and the mount option that puts the spool there.
 fn disk_for_spools(cluster: &Cluster) -> (LoopDisk, PathBuf, String) {
     let path = cluster.scratch().join("client-disk");
@@ -429,6 +454,36 @@ fn a_power_cut_is_reported_although_the_serving_process_dies_meanwhile() {
     assert_eq!(fs::rename(new, &old).unwrap_err().raw_os_error(), Some(libc::EIO));
     assert_eq!(holder.wait().unwrap().code(), Some(libc::EIO));
     assert!(fs::read(old).unwrap() == content(5));
+}
+
+#[test]
+fn after_a_power_cut_and_a_crash_exactly_the_unsynced_files_fail_to_replace_others() {
+    let mut cluster = on_loop_disks();
+    let writer = cluster.add_mount_with(HOLD_POINTS);
+    let top = cluster.mount(writer).to_owned();
+    let names = |kind: &str| Vec::from_iter((0..20).map(|at| top.join(format!("{kind}-{at}"))));
+    let ([intact, damaged], target) = (["intact", "damaged"].map(names), top.join("target"));
+    intact.iter().chain([&target]).for_each(|path| fs::write(path, content(5)).unwrap());
+    cluster.plain_ctl().arg("sync").arg(&top).ok();
+    let background = Hold::at(&top, "closed-files");
+    damaged.iter().for_each(|path| fs::write(path, content(11)).unwrap());
+    let worker = cluster.mount_process(writer).process().id().to_string();
+    cluster.disks().iter().for_each(LoopDisk::fail);
+    cluster.kill_all(false);
+    Program::new("kill").arg("-KILL").arg(worker).ok();
+    drop(background);
+    cluster.disks().iter().for_each(LoopDisk::recover);
+    cluster.start_all();
+    wait::until_true(GOING_ON, "the mount serves", || fs::metadata(&target).is_ok());
+    for (number, (intact, damaged)) in intact.iter().zip(&damaged).enumerate() {
+        if number == 10 {
+            // This report does not say which files are damaged, so it must not end theirs.
+            cluster.plain_ctl().arg("sync").arg(&top).fails();
+        }
+        fs::rename(intact, &target).unwrap();
+        assert_eq!(fs::rename(damaged, &target).unwrap_err().raw_os_error(), Some(libc::EIO));
+    }
+    assert!(fs::read(target).unwrap() == content(5));
 }
 
 #[test]

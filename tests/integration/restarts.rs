@@ -6,9 +6,6 @@ use ministry_tests::{Cluster, Program, cluster, sandbox, wait};
 
 use crate::MINUTE;
 
-/// With this option, a crash loses the journal.
-const NO_SPOOL: &str = "spool=/proc/nowhere";
-
 /// Runs a script with the mounts `$A` and `$B`. It can use the functions of `restarts.sh`.
 fn shell(options: &str, script: &str) {
     let mut cluster = Cluster::light(1);
@@ -20,6 +17,7 @@ fn shell(options: &str, script: &str) {
         .env("A", cluster.mount(number))
         .env("B", cluster.mount(0))
         .env("TOP", cluster.top())
+        .env("SPOOLS", cluster.spools())
         .env("HOLDER", holder.to_string())
         .env("CTL", cluster::binaries().join("ministryctl"))
         .env("MINISTRY_ADMIN", cluster.top().join("admin"))
@@ -146,6 +144,7 @@ fn a_lost_rename_fails_the_sync_of_both_files() {
         for signal in KILL STOP; do
             mkdir "$A/$signal"; cd "$A/$signal"; echo old > file; echo new > next; sync file next
             old=$(worker); cd /
+            test $signal = STOP || rm "$SPOOLS"/*
             with_unsent $signal "$old" "os.rename('$OLDPWD/next', '$OLDPWD/file')"
             if test $signal = STOP; then
                 fails_with 'not upgraded yet' "$CTL" mount --upgrade "$A" --timeout 100ms
@@ -156,7 +155,7 @@ fn a_lost_rename_fails_the_sync_of_both_files() {
             fails_with Input/output sync file; fails_with Input/output sync next
             sync file || sync file
         done"#;
-    shell(&format!("permissions=kernel,{NO_SPOOL},{HOLD_POINTS}"), script);
+    shell(&format!("permissions=kernel,{HOLD_POINTS}"), script);
 }
 
 #[test]
@@ -175,12 +174,13 @@ fn the_sync_of_a_path_fails_if_a_crash_has_brought_its_old_file_back() {
     let script = r#"
         top=$A/top; old=$(worker)
         mkdir -p "$top/sub"; echo old | tee "$top/file" > "$top/sub/file"; sync "$A"
+        rm "$SPOOLS"/*
         with_unsent KILL "$old" "os.chdir('$top'); os.rename('sub', 'away'); os.unlink('file')"
         until ls "$top"; do sleep 0.1; done
         for path in "$top"/{sub/file,file}; do
             grep old "$path"; fails_with Input/output sync "$path"; sync "$path"
         done"#;
-    shell(&format!("{NO_SPOOL},{HOLD_POINTS}"), script);
+    shell(HOLD_POINTS, script);
 }
 
 #[test]

@@ -88,6 +88,8 @@ pub use ministry_types::inode_flags::InodeFlags;
 pub use pending::journal;
 #[doc(hidden)]
 pub use pending::spool;
+#[doc(hidden)]
+pub use storage::unsynced::UNSYNCED_WORDS;
 pub use storage::{data_path, file_data};
 
 pub use api::conditional::ConditionalError;

@@ -209,7 +209,7 @@ impl Spools {
             });
             if may_send && matches!(found, Ok(Found::Unused | Found::Own(_))) {
                 // Its mount has died, so nobody has synced the files that it closed last.
-                client.adopt_unsynced(None);
+                client.sync_storage_soon();
             }
             match found {
                 Ok(Found::Own(opened)) => {

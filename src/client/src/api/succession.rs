@@ -3,13 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ministry_types::limits::{KEEP_ALIVE_INTERVAL, OPERATION_TIMEOUT};
 use ministry_types::locks::LockOwner;
-use ministry_types::{Caller, Epoch, FsError, InodeId, MinistryId};
-use tokio::time::{Instant, sleep};
+use ministry_types::{Caller, FsError, GroupRange, InodeId, MinistryId};
 
 use super::client::Client;
-use crate::cluster::progress::Progress;
 use crate::files::open_files::{FileHandle, OpenFlags};
 use crate::losses::Loss;
 use crate::pending::spool::OpenedSpool;
@@ -116,31 +113,21 @@ impl Client {
         true
     }
 
-    /// Syncs in the background what a process that has crashed may have left unsynced at storage. `checked`: the last
-    /// result of its [`Client::check_verifiers`]. Without that, no loss can be detected.
-    pub fn adopt_unsynced(&self, checked: Option<Epoch>) {
-        let (sessions, map) = (&self.core.sessions, self.core.sessions.ministries.maps.newest());
-        let groups = Vec::from_iter(map.pgs.iter().map(|(pg, _)| map.pools.range(pg)));
-        let checked = checked.unwrap_or(Epoch(u64::MAX));
-        sessions.data.as_path().inspect(|path| path.adopt_unsynced(&groups, checked));
+    /// Keeps the records of unsynced data at storage in memory that outlives the process. Syncs what an earlier process
+    /// has left there in the background.
+    pub fn keep_unsynced_in(&self, words: &'static [AtomicU64]) {
+        let path = self.core.sessions.data.as_path();
+        path.inspect(|path| path.keep_unsynced_in(words, &self.all_groups()));
     }
 
-    /// Waits for a write verifier that is newer than `checked`, and syncs all data at storage. Returns that verifier. The
-    /// record of losses then has all that it stands for. Cancel safe.
-    pub async fn check_verifiers(&self, checked: Option<Epoch>) -> Epoch {
-        let (data, mut maps) = (&self.core.sessions.data, self.map());
-        loop {
-            let newest = maps.borrow_and_update().losses.values().max().copied();
-            let (newest, deadline) =
-                (newest.unwrap_or_default(), Instant::now() + OPERATION_TIMEOUT);
-            if Some(newest) <= checked {
-                maps.changed().await.expect("this client sends the maps");
-            } else if data.sync_all(deadline, &Progress::default()).await.is_ok() {
-                return newest;
-            } else {
-                sleep(KEEP_ALIVE_INTERVAL).await;
-            }
-        }
+    /// Syncs in the background what a mount that has died may have left unsynced at storage.
+    pub fn sync_storage_soon(&self) {
+        self.core.sessions.data.as_path().inspect(|path| path.sync_groups_soon(&self.all_groups()));
+    }
+
+    fn all_groups(&self) -> Vec<GroupRange> {
+        let map = self.core.sessions.ministries.maps.newest();
+        map.pgs.iter().map(|(pg, _)| map.pools.range(pg)).collect()
     }
 
     /// Returns the files for which [`Client::is_at_risk`] holds.
@@ -162,15 +149,6 @@ impl Client {
         let sessions = &self.core.sessions;
         sessions.pending.spool().is_none()
             && sessions.all().iter().any(|of| of.journal.is_sending())
-    }
-
-    /// Returns what the last change of a name has moved there and removed, if the end of this process would undo it.
-    pub fn unsent_at(&self, to: (InodeId, &[u8])) -> Vec<InodeId> {
-        if !self.has_steps_at_risk() {
-            return Vec::new();
-        }
-        let sessions = self.core.sessions.all();
-        sessions.iter().flat_map(|of| of.journal.unsent_at(to)).flatten().collect()
     }
 
     /// Returns the leases on locks. Then returns whether a successor can take over without fences. No call may run.

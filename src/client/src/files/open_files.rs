@@ -232,6 +232,8 @@ pub(crate) struct OpenFile {
     pub is_new: Mutex<Option<bool>>,
     /// The directory in which this client has created the file.
     pub created_in: OnceLock<InodeId>,
+    /// This client has created the file for writing, and its first `close` is still to come.
+    pub awaits_close: AtomicBool,
     /// This client has created the file without a name, and has not linked it.
     pub is_unnamed: AtomicBool,
     /// This client has removed its last name.
@@ -427,6 +429,7 @@ impl OpenTable {
                 merging: tokio::sync::RwLock::default(),
                 is_new: Mutex::default(),
                 created_in: OnceLock::new(),
+                awaits_close: AtomicBool::new(false),
                 is_unnamed: AtomicBool::new(false),
                 is_removed_here: AtomicBool::new(false),
                 pattern: Mutex::default(),

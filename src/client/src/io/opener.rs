@@ -137,6 +137,7 @@ impl Opener<'_> {
                 Ok(attributes) => {
                     let (attributes, handle) = self.opened_new(caller, attributes, flags)?;
                     handle.file().created_in.get_or_init(|| parent);
+                    handle.file().awaits_close.store(handle.flags.write, Ordering::SeqCst);
                     return Ok((attributes, handle));
                 }
                 Err(FsError::Exists) if exclusive => return Err(FsError::Exists),

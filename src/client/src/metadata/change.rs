@@ -236,6 +236,11 @@ impl Metadata {
                     return Here::Done(Err(FsError::Damaged));
                 }
             }
+            Here::Done(Ok(_)) if self.must_send_at_once(operation) => {
+                if !journal.flush().await {
+                    return Here::Done(Err(FsError::Damaged));
+                }
+            }
             Here::Elsewhere if follows_all(operation) && !journal.lets_pass(operation) => {
                 if !journal.flush().await {
                     return Here::Done(Err(FsError::Damaged));
@@ -287,6 +292,30 @@ impl Metadata {
             }
         }
         here
+    }
+
+    /// Returns whether a step must be in the log before its call returns, because no spool keeps it and no `close` sends it.
+    fn must_send_at_once(&self, operation: &Operation) -> bool {
+        if !self.sessions.pending.sends_at_close() {
+            return false;
+        }
+        match *operation {
+            Operation::SetAttributes { inode, .. }
+            | Operation::SetXattr { inode, .. }
+            | Operation::RemoveXattr { inode, .. } => {
+                // `tar` and `cp -p` set several attributes of a new file before they close it.
+                let open = self.sessions.files.open.find(inode);
+                open.is_none_or(|file| !file.awaits_close.load(Ordering::SeqCst))
+            }
+            Operation::Create { .. }
+            | Operation::Put { .. }
+            | Operation::Link { .. }
+            | Operation::LinkUnnamed { .. }
+            | Operation::Unlink { .. }
+            | Operation::RemoveDirectory { .. }
+            | Operation::Rename { .. } => true,
+            _ => false,
+        }
     }
 
     /// Sends all changes that this client has made in its own directories, for the `fsync` of a directory.

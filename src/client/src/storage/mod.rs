@@ -2,4 +2,4 @@
 
 pub mod data_path;
 pub mod file_data;
-mod unsynced;
+pub(crate) mod unsynced;

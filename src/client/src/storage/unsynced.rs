@@ -6,17 +6,23 @@
 //! # Invariants
 //!
 //! Each acknowledged change has a record until a sync that was requested later is acknowledged: under its object, or under
-//! its group. The records outlast the close of their file.
+//! its group. The records outlast the close of their file, and in a mount also the process. So a loss is recorded before
+//! the record that has revealed it changes.
 //!
 //! # Failure modes
 //!
 //! A loss is also reported if the disks had the data by chance.
 
+mod kept;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::atomic::AtomicU64;
 
 use ministry_types::{Epoch, GroupRange, InodeId, NodeId, ObjectId, ShardId};
 
+pub use self::kept::UNSYNCED_WORDS;
+use self::kept::{KeptRecords, Slot};
 use crate::losses::Loss;
 
 /// Number of records beyond which changes are recorded only by their group. A loss then concerns all files.
@@ -60,6 +66,8 @@ pub(crate) struct UnsyncedObjects {
     records: BTreeMap<Scope, Changes>,
     /// Number of acknowledged changes.
     changes: u64,
+    /// The copy in the memory of a mount.
+    kept: Option<KeptRecords>,
 }
 
 #[derive(Debug)]
@@ -72,9 +80,45 @@ struct Changes {
     due_until: Option<u64>,
     /// Its disks were asked to sync for another group. Only the confirmation of its own group is missing.
     is_flushed: bool,
+    slot: Option<Slot>,
+}
+
+impl Changes {
+    fn new(group: GroupRange, verifier: Epoch, slot: Option<Slot>) -> Changes {
+        Changes { group, verifier, newest: 0, due_until: None, is_flushed: false, slot }
+    }
+
+    fn set_verifier(&mut self, verifier: Epoch) {
+        self.verifier = verifier;
+        self.slot.inspect(|slot| slot.set_verifier(verifier));
+    }
 }
 
 impl UnsyncedObjects {
+    /// Keeps the records in memory that outlives the process. Takes over those that are there, and makes all due.
+    /// `groups`: all placement groups.
+    pub fn keep_in(&mut self, words: &'static [AtomicU64], groups: &[GroupRange]) {
+        let (kept, filled) = KeptRecords::new(words);
+        let (own, of_groups) = (std::mem::take(&mut self.records), kept.of_groups());
+        self.kept = Some(kept);
+        for slot in filled {
+            let (object, group, verifier) = slot.read().expect("it is filled");
+            self.records.insert(Scope::of(object), Changes::new(group, verifier, Some(slot)));
+        }
+        if let Some(verifier) = of_groups {
+            groups.iter().for_each(|group| self.add_group(*group, verifier));
+        }
+        for (scope, Changes { group, verifier, .. }) in own {
+            match scope {
+                Scope::Group(_) => self.add_group(group, verifier),
+                Scope::Object(inode, shard) => {
+                    self.changed(ObjectId { inode, shard }, group, verifier)
+                }
+            }
+        }
+        self.records.values_mut().for_each(|changes| changes.due_until = Some(changes.newest));
+    }
+
     /// Returns the number of acknowledged changes. A sync that is requested now covers them.
     pub fn changes(&self) -> u64 {
         self.changes
@@ -82,8 +126,11 @@ impl UnsyncedObjects {
 
     /// Returns whether a file may have unsynced changes.
     pub fn has(&self, inode: InodeId) -> bool {
+        self.has_groups() || self.records.range(Scope::all_of(inode)).next().is_some()
+    }
+
+    fn has_groups(&self) -> bool {
         matches!(self.records.first_key_value(), Some((Scope::Group(_), _)))
-            || self.records.range(Scope::all_of(inode)).next().is_some()
     }
 
     /// Returns what a sync of everything must sync.
@@ -143,17 +190,25 @@ impl UnsyncedObjects {
 
     /// Records changes of unknown objects of a group, and makes them due.
     pub fn add_group(&mut self, group: GroupRange, verifier: Epoch) {
+        if let Some(kept) = &self.kept {
+            kept.set_of_groups(Some(kept.of_groups().map_or(verifier, |old| old.min(verifier))));
+        }
         let changes = self.add(Scope::Group(group), group, verifier);
         changes.due_until = Some(changes.newest);
     }
 
     fn add(&mut self, scope: Scope, group: GroupRange, verifier: Epoch) -> &mut Changes {
         self.changes += 1;
-        let new = Changes { group, verifier, newest: 0, due_until: None, is_flushed: false };
-        let known = self.records.entry(scope).or_insert(new);
+        let known = self.records.entry(scope).or_insert_with(|| {
+            let slot = match (&mut self.kept, scope) {
+                (Some(kept), Scope::Object(inode, _)) => Some(kept.fill(inode, group, verifier)),
+                _ => None,
+            };
+            Changes::new(group, verifier, slot)
+        });
         // Replies can overtake each other.
-        (known.verifier, known.newest) = (verifier.min(known.verifier), self.changes);
-        known.is_flushed = false;
+        known.set_verifier(verifier.min(known.verifier));
+        (known.newest, known.is_flushed) = (self.changes, false);
         known
     }
 
@@ -163,49 +218,56 @@ impl UnsyncedObjects {
         records.map(|(_, changes)| changes.due_until = Some(changes.newest)).count() > 0
     }
 
-    /// Records an acknowledged sync that was requested after `covered` changes. Returns the loss if it has come too late.
-    #[must_use]
-    pub fn synced(&mut self, scope: Scope, verifier: Epoch, covered: u64) -> Option<Loss> {
-        let known = self.records.get_mut(&scope)?;
-        let is_late = verifier > known.verifier;
-        known.verifier = verifier.max(known.verifier);
+    /// Records an acknowledged sync that was requested after `covered` changes. Calls `lose` if it has come too late.
+    pub fn synced(&mut self, scope: Scope, verifier: Epoch, covered: u64, lose: impl Fn(Loss)) {
+        let Some(known) = self.records.get_mut(&scope) else { return };
+        if verifier > known.verifier {
+            lose(match scope {
+                Scope::Group(_) => Loss::AnyData,
+                Scope::Object(inode, _) => Loss::Unsynced(inode),
+            });
+            known.set_verifier(verifier);
+        }
         known.due_until.take_if(|until| *until <= covered);
         if known.newest <= covered {
             self.forget(scope);
         }
-        is_late.then_some(match scope {
-            Scope::Group(_) => Loss::AnyData,
-            Scope::Object(inode, _) => Loss::Unsynced(inode),
-        })
     }
 
     /// As [`UnsyncedObjects::synced`], for an object whose changes may be recorded under its group.
-    #[must_use]
     pub fn object_synced(
         &mut self,
         object: ObjectId,
         verifier: Epoch,
         covered: u64,
-    ) -> [Option<Loss>; 2] {
+        lose: impl Fn(Loss),
+    ) {
         let mut groups = self.records.keys().map_while(|scope| match scope {
             Scope::Group(group) => Some(*group),
             Scope::Object(..) => None,
         });
-        let group = groups.find(|group| group.contains(object));
-        [
-            group.and_then(|group| self.synced(Scope::Group(group), verifier, 0)),
-            self.synced(Scope::of(object), verifier, covered),
-        ]
+        if let Some(group) = groups.find(|group| group.contains(object)) {
+            self.synced(Scope::Group(group), verifier, 0, &lose);
+        }
+        self.synced(Scope::of(object), verifier, covered, lose);
     }
 
-    /// Removes the record of an object that needs no sync.
+    /// Removes a record that needs no sync.
     pub fn forget(&mut self, scope: Scope) {
-        self.records.remove(&scope);
+        let (removed, has_groups) = (self.records.remove(&scope), self.has_groups());
+        let Some((kept, removed)) = self.kept.as_mut().zip(removed) else { return };
+        match removed.slot {
+            Some(slot) => kept.release(slot),
+            None if !has_groups => kept.set_of_groups(None),
+            None => {}
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
     use super::*;
 
     const GROUP: GroupRange = GroupRange { shard: ShardId(3), first: 0, last: u32::MAX };
@@ -214,16 +276,64 @@ mod tests {
         ObjectId { inode: InodeId(inode), shard: GROUP.shard }
     }
 
+    /// Returns the losses that a sync of everything finds under a verifier.
+    fn sync_all(unsynced: &mut UnsyncedObjects, verifier: u64, covered: u64) -> Vec<Loss> {
+        let losses = RefCell::new(Vec::new());
+        for scope in unsynced.all().into_values().flatten() {
+            unsynced.synced(scope, Epoch(verifier), covered, |loss| losses.borrow_mut().push(loss));
+        }
+        losses.into_inner()
+    }
+
+    fn memory() -> &'static [AtomicU64] {
+        Vec::from_iter((0..UNSYNCED_WORDS).map(|_| AtomicU64::new(0))).leak()
+    }
+
+    fn process(memory: &'static [AtomicU64]) -> UnsyncedObjects {
+        let mut unsynced = UnsyncedObjects::default();
+        unsynced.keep_in(memory, &[GROUP]);
+        unsynced
+    }
+
+    #[test]
+    fn the_next_process_knows_exactly_which_files_were_unsynced() {
+        let (memory, mut first) = (memory(), UnsyncedObjects::default());
+        first.changed(object(1), GROUP, Epoch(1));
+        first.keep_in(memory, &[GROUP]);
+        for (inode, verifier) in [(2, 1), (3, 2), (3, 1), (4, 2)] {
+            first.changed(object(inode), GROUP, Epoch(verifier));
+        }
+        first.synced(Scope::of(object(2)), Epoch(1), first.changes(), |_| unreachable!());
+        // A process can die before it has synced anything.
+        process(memory).changed(object(5), GROUP, Epoch(1));
+        let mut last = process(memory);
+        assert_eq!(last.due()[&GROUP], [1, 3, 4, 5].map(|inode| Scope::of(object(inode))));
+        let lost = [1, 3, 5].map(|inode| Loss::Unsynced(InodeId(inode)));
+        assert_eq!(sync_all(&mut last, 2, 0), lost);
+        assert!(process(memory).all().is_empty());
+    }
+
+    #[test]
+    fn the_next_process_knows_of_changes_beyond_the_limit() {
+        let memory = memory();
+        let mut first = process(memory);
+        (0..=RECORDS_MAX as u64).for_each(|at| first.changed(object(at + 1), GROUP, Epoch(1)));
+        let mut next = process(memory);
+        let covered = next.changes();
+        let losses = sync_all(&mut next, 2, covered);
+        assert_eq!((losses[0], losses.len()), (Loss::AnyData, RECORDS_MAX + 1));
+        assert!(process(memory).all().is_empty());
+    }
+
     #[test]
     fn a_sync_under_a_newer_verifier_reports_a_loss_once() {
-        let (mut unsynced, scope) = (UnsyncedObjects::default(), Scope::of(object(7)));
+        let mut unsynced = UnsyncedObjects::default();
         unsynced.changed(object(7), GROUP, Epoch(2));
         let covered = unsynced.changes();
         unsynced.changed(object(7), GROUP, Epoch(5));
-        let loss = Loss::Unsynced(InodeId(7));
-        assert_eq!(unsynced.synced(scope, Epoch(5), covered), Some(loss));
+        assert_eq!(sync_all(&mut unsynced, 5, covered), [Loss::Unsynced(InodeId(7))]);
         assert!(unsynced.has(InodeId(7)), "the second change is not covered");
-        assert_eq!(unsynced.synced(scope, Epoch(5), unsynced.changes()), None);
+        assert_eq!(sync_all(&mut unsynced, 5, covered + 1), []);
         assert!(!unsynced.has(InodeId(7)));
     }
 
@@ -235,7 +345,7 @@ mod tests {
         assert_eq!(unsynced.due(), ByGroup::from([(GROUP, vec![scope])]));
         let covered = unsynced.changes();
         unsynced.changed(object(7), GROUP, Epoch(1));
-        assert_eq!(unsynced.synced(scope, Epoch(1), covered), None);
+        unsynced.synced(scope, Epoch(1), covered, |_| unreachable!());
         assert_eq!((unsynced.due().len(), unsynced.all()[&GROUP].len()), (0, 2));
     }
 
@@ -262,8 +372,9 @@ mod tests {
         let (mut unsynced, last) = (UnsyncedObjects::default(), RECORDS_MAX as u64 + 9);
         (1..=last).for_each(|inode| unsynced.changed(object(inode), GROUP, Epoch(1)));
         assert_eq!(unsynced.due()[&GROUP].len(), RECORDS_MAX + 1);
-        let losses = unsynced.object_synced(object(last), Epoch(2), unsynced.changes());
-        assert_eq!(losses, [Some(Loss::AnyData), None]);
+        let (losses, covered) = (RefCell::new(Vec::new()), unsynced.changes());
+        unsynced.object_synced(object(last), Epoch(2), covered, |of| losses.borrow_mut().push(of));
+        assert_eq!(losses.into_inner(), [Loss::AnyData]);
         assert!(unsynced.has(InodeId(last)), "the rest of the group is not synced");
     }
 }

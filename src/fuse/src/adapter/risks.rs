@@ -13,7 +13,6 @@ pub(crate) struct Change(Arc<Adapter>, InodeId);
 impl Drop for Change {
     fn drop(&mut self) {
         let Change(adapter, inode) = self;
-        adapter.shared.note_change();
         // In this order, because kept data becomes a step.
         let is_at_risk = adapter.client.is_at_risk(*inode);
         let has_steps_at_risk = adapter.client.has_steps_at_risk();
@@ -38,10 +37,5 @@ impl Adapter {
         {
             self.shared.secured(inode, since);
         }
-    }
-
-    /// After a crash without a spool, the name would lead to its old file again, whose `fsync` must fail.
-    pub(crate) fn note_unsent(&self, name: (InodeId, &[u8])) {
-        self.client.unsent_at(name).into_iter().for_each(|of| self.shared.put_at_risk(of));
     }
 }

@@ -99,6 +99,7 @@ impl Standby {
         standby.replay.finish(&standby.gate, &Default::default(), standby.connection.source())?;
         let Adapter { client, shared, .. } = &*standby.adapter;
         client.keep_losses_in(shared.losses());
+        client.keep_unsynced_in(shared.unsynced());
         shared.set_spool(client.has_spool());
         standby.adapter.record_client();
         set_read_ahead(&setup.device, options.read_ahead_kib);
@@ -245,7 +246,6 @@ impl Standby {
         let tasks = [
             runtime.spawn(access_times::follow(adapter.client.clone(), place.clone())),
             runtime.spawn(handover::follow_client(Arc::clone(&adapter))),
-            runtime.spawn(handover::follow_verifiers(Arc::clone(&adapter))),
             runtime.spawn(unsent::save(adapter.client.clone(), adapter.view.root)),
             runtime.spawn(Arc::clone(&adapter.timeouts).settle_replies()),
         ];

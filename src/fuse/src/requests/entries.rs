@@ -144,7 +144,6 @@ impl MinistryFilesystem {
                 false => adapter.calls_of(who).unlink(parent, name).await?,
             }
             adapter.changed_names.note((parent, name));
-            adapter.note_unsent((parent, name));
             adapter.timeouts.removed((parent, name));
             Ok::<_, FsError>(())
         });
@@ -180,7 +179,6 @@ impl MinistryFilesystem {
             adapter.noting_stale(call.thread, renamed).await?;
             adapter.changed_names.note(from);
             adapter.changed_names.note(to);
-            adapter.note_unsent(to);
             if !is_exchange {
                 timeouts.removed(from);
             }

@@ -151,14 +151,6 @@ pub(crate) async fn follow_client(adapter: Arc<Adapter>) {
     }
 }
 
-/// Turns each new write verifier into losses, because a successor does not know those of single files. Never returns.
-pub(crate) async fn follow_verifiers(adapter: Arc<Adapter>) {
-    let Adapter { client, shared, .. } = &*adapter;
-    loop {
-        shared.set_checked_verifier(client.check_verifiers(shared.checked_verifier()).await);
-    }
-}
-
 /// The permissions were checked at the open.
 fn opener(&HandleRecord { opener: [uid, gid, further], .. }: &HandleRecord) -> Caller {
     Caller { uid, gid, groups: vec![further] }.with_capabilities(Capabilities::DAC_OVERRIDE)
@@ -257,6 +249,7 @@ impl Adapter {
     fn take_losses_over(&self, is_orderly: bool, spool: Option<&MountSpool>) {
         let Adapter { client, shared, .. } = self;
         client.keep_losses_in(shared.losses());
+        client.keep_unsynced_in(shared.unsynced());
         shared.read_former_losses(|loss| client.record_loss(loss));
         let is_whole = spool.is_some_and(|MountSpool { opened, has_existed }| {
             *has_existed && opened.damaged == 0 && !opened.is_shortened
@@ -267,9 +260,6 @@ impl Adapter {
             client.record_loss(Loss::Names(None));
         }
         shared.set_spool(spool.is_some());
-        if !is_orderly && shared.has_changed() {
-            client.adopt_unsynced(shared.checked_verifier());
-        }
     }
 
     fn restore_file(&self, number: Number, file: FileHandle, kind: HandleKind, state: FileState) {

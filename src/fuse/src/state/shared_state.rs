@@ -14,8 +14,8 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ministry_client::{LOSS_RECORD_WORDS, Lineage};
-use ministry_types::{Epoch, MinistryId};
+use ministry_client::{LOSS_RECORD_WORDS, Lineage, UNSYNCED_WORDS};
+use ministry_types::MinistryId;
 use parking_lot::Mutex;
 use rustix::fs::MemfdFlags;
 
@@ -56,11 +56,9 @@ struct Additions {
     losses: [AtomicU64; LOSS_RECORD_WORDS],
     /// 1: the changes in own directories are in a spool.
     has_spool: Word,
-    /// 1: a program has changed something, so storage may have unsynced data.
-    has_changed: Word,
-    /// One more than the newest write verifier whose losses are recorded, or 0.
-    checked_verifier: Word,
-    _unused: [Word; handles::SPARE_WORDS - handles::USED_SLOTS - LOSS_RECORD_WORDS - 3],
+    unsynced: [AtomicU64; UNSYNCED_WORDS],
+    _unused:
+        [Word; handles::SPARE_WORDS - handles::USED_SLOTS - LOSS_RECORD_WORDS - 1 - UNSYNCED_WORDS],
 }
 
 const _: () = assert!(size_of::<Layout>() == 134_619_224, "the last release refuses another size");
@@ -127,30 +125,17 @@ impl SharedState {
         &self.layout.additions.losses
     }
 
+    /// Returns the memory for the client's records of unsynced data at storage.
+    pub(crate) fn unsynced(&self) -> &'static [AtomicU64] {
+        &self.layout.additions.unsynced
+    }
+
     pub(crate) fn has_spool(&self) -> bool {
         self.layout.additions.has_spool.get() > 0
     }
 
     pub(crate) fn set_spool(&self, has_spool: bool) {
         self.layout.additions.has_spool.set(has_spool.into());
-    }
-
-    pub(crate) fn has_changed(&self) -> bool {
-        self.layout.additions.has_changed.get() > 0
-    }
-
-    pub(crate) fn note_change(&self) {
-        if !self.has_changed() {
-            self.layout.additions.has_changed.set(1);
-        }
-    }
-
-    pub(crate) fn checked_verifier(&self) -> Option<Epoch> {
-        self.layout.additions.checked_verifier.get().checked_sub(1).map(Epoch)
-    }
-
-    pub(crate) fn set_checked_verifier(&self, verifier: Epoch) {
-        self.layout.additions.checked_verifier.set(verifier.0 + 1);
     }
 
     pub(crate) fn note_request(&self, id: u64) {

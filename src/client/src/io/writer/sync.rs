@@ -87,6 +87,7 @@ impl Syncer {
     pub async fn secure(&self, handle: &FileHandle) -> Result<(), FsError> {
         let (sessions, file) = (&self.metadata.sessions, handle.file());
         let (inode, session) = (file.inode, sessions.open_session_of(file.inode));
+        file.awaits_close.store(false, Ordering::SeqCst);
         let changes = file.to_log_at_close.load(Ordering::Acquire);
         let must_log = changes > file.logged_at_close.load(Ordering::Acquire);
         let is_in_contact = session.as_ref().is_some_and(|of| sessions.is_reliable(of));

@@ -132,10 +132,6 @@ impl Backlog {
         self.entries.iter_mut().map(|entry| &mut entry.step)
     }
 
-    pub fn objects(&self) -> impl DoubleEndedIterator<Item = (&JournalStep, Objects)> {
-        self.entries.iter().map(|entry| (&entry.step, entry.objects))
-    }
-
     pub fn origins(&self) -> impl Iterator<Item = Origin> {
         self.entries.iter().map(|entry| entry.origin)
     }

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use futures::FutureExt;
 use ministry_transport::trace::Origin;
 use ministry_types::format::FeatureLevel;
-use ministry_types::operations::{JournalStep, Operation, Preconditions};
+use ministry_types::operations::{JournalStep, Preconditions};
 use ministry_types::{InodeId, Timestamp};
 
-use super::backlog::{Entry, Objects, fitting_steps};
+use super::backlog::{Entry, fitting_steps};
 use super::{GATHER, Inner, Journal, STEPS_AT_ONCE};
 use crate::cache::record_cache::RecordCache;
 
@@ -127,21 +127,6 @@ impl Journal {
         inner.is_doubtful = false;
         self.progress.notify_waiters();
         (count, all.into_iter().collect())
-    }
-
-    /// Returns what the last change of a name has moved there and removed, unless it is in the log.
-    pub fn unsent_at(&self, to: (InodeId, &[u8])) -> Objects {
-        let is_it = |of: &Operation| {
-            matches!(of, Operation::Rename { new_parent: parent, new_name: name, .. }
-            | Operation::Unlink { parent, name } if (*parent, &name[..]) == to)
-        };
-        let inner = self.inner.read();
-        inner
-            .steps
-            .objects()
-            .rfind(|(step, _)| is_it(&step.operation))
-            .map(|(_, objects)| objects)
-            .unwrap_or_default()
     }
 
     /// Returns whether changes are still being sent.

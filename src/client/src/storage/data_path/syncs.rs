@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -86,11 +87,16 @@ impl DataPath {
         }
     }
 
-    /// As [`DataPath::sync_soon`], for whatever an earlier process has written to these groups. A newer write verifier
-    /// than `checked` is a loss.
-    pub(crate) fn adopt_unsynced(&self, groups: &[GroupRange], checked: Epoch) {
+    /// As [`DataPath::sync_soon`], for whatever another mount has written to these groups. It cannot detect a loss.
+    pub(crate) fn sync_groups_soon(&self, groups: &[GroupRange]) {
         let mut unsynced = self.unsynced.lock();
-        groups.iter().for_each(|group| unsynced.add_group(*group, checked));
+        groups.iter().for_each(|group| unsynced.add_group(*group, Epoch(u64::MAX)));
+        self.has_due.notify_one();
+    }
+
+    /// See [`UnsyncedObjects::keep_in`](crate::storage::unsynced::UnsyncedObjects::keep_in).
+    pub(crate) fn keep_unsynced_in(&self, words: &'static [AtomicU64], groups: &[GroupRange]) {
+        self.unsynced.lock().keep_in(words, groups);
         self.has_due.notify_one();
     }
 
@@ -172,7 +178,9 @@ impl DataPath {
         let covered = self.unsynced.lock().changes();
         let verifier = self.sync_group(group, deadline, progress).await?;
         let mut unsynced = self.unsynced.lock();
-        self.record(scopes.into_iter().filter_map(|of| unsynced.synced(of, verifier, covered)));
+        for scope in scopes {
+            unsynced.synced(scope, verifier, covered, |loss| self.record(loss));
+        }
         Ok(())
     }
 
@@ -249,18 +257,15 @@ impl DataPath {
             {
                 // Locked until the loss is recorded, so that a concurrent sync finds either.
                 let mut unsynced = self.unsynced.lock();
-                let losses = unsynced.object_synced(object, answer.verifier, changes);
-                self.record(losses.into_iter().flatten());
+                unsynced.object_synced(object, answer.verifier, changes, |loss| self.record(loss));
             }
             _ => {}
         }
     }
 
-    fn record(&self, losses: impl Iterator<Item = Loss>) {
-        for loss in losses {
-            tracing::error!(?loss, "unsynced data may be lost: all its replicas have failed");
-            self.losses.record(loss);
-        }
+    fn record(&self, loss: Loss) {
+        tracing::error!(?loss, "unsynced data may be lost: all its replicas have failed");
+        self.losses.record(loss);
     }
 }
 
