@@ -254,6 +254,36 @@ fn a_mount_without_a_spool_sends_a_change_of_names_or_rights_before_its_call_ret
     }
 }
 
+/// Kills the serving process, and waits until the next one serves.
+fn crash(cluster: &mut Cluster, mount: usize) {
+    let worker = cluster.mount_process(mount).process().id();
+    Program::new("kill").arg("-KILL").arg(worker.to_string()).ok();
+    wait::until_true(GOING_ON, "the next process serves", || {
+        fs::read_dir(cluster.mount(mount)).is_ok()
+            && cluster.mount_process(mount).process().id() != worker
+    });
+}
+
+#[test]
+fn a_crash_reports_no_loss_if_a_missing_failed_or_removed_spool_had_no_changes() {
+    let mut cluster = Cluster::light(1);
+    let (disk, _, on_disk) = disk_for_spools(&cluster);
+    let [missing, failed, removed] =
+        ["spool=/proc/nowhere", &on_disk, "rw"].map(|option| cluster.add_mount_with(option));
+    disk.fail();
+    for mount in [missing, failed, removed] {
+        let work = cluster.mount(mount).join(mount.to_string());
+        fs::create_dir(&work).unwrap();
+        (0..10).for_each(|number| fs::write(work.join(number.to_string()), SECRET).unwrap());
+        if mount == removed {
+            fs::File::open(&work).unwrap().sync_all().unwrap();
+            spools(&cluster).into_iter().for_each(|spool| fs::remove_file(spool).unwrap());
+        }
+        crash(&mut cluster, mount);
+        Program::script("sync 0 9; sync -f .").dir(&work).ok();
+    }
+}
+
 /// Returns a disk with XFS, and the mount option that puts the spool there.
 fn disk_for_spools(cluster: &Cluster) -> (LoopDisk, PathBuf, String) {
     let path = cluster.scratch().join("client-disk");
@@ -517,12 +547,8 @@ fn a_closed_file_replaces_another_one_after_a_crash_of_the_serving_process() {
     for number in [0, 2, 5] {
         fs::write(&old, "old").unwrap();
         cluster.plain_ctl().arg("sync").arg(cluster.mount(0)).ok();
-        let worker = cluster.mount_process(0).process().id();
         fs::write(&new, content(number)).unwrap();
-        Program::new("kill").arg("-KILL").arg(worker.to_string()).ok();
-        wait::until_true(GOING_ON, "the next process serves", || {
-            fs::metadata(&old).is_ok() && cluster.mount_process(0).process().id() != worker
-        });
+        crash(&mut cluster, 0);
         fs::rename(&new, &old).unwrap();
         assert!(fs::read(&old).unwrap() == content(number));
     }

@@ -107,7 +107,10 @@ impl Opener<'_> {
         let (created, _creation) =
             self.creating(pin!(self.metadata.change(caller, operation))).await;
         let (attributes, handle) = match created? {
-            Outcome::Attributes(attributes) => self.opened_new(caller, attributes, flags)?,
+            Outcome::Attributes(attributes) => {
+                self.open_files.losses.note_creation(attributes.inode);
+                self.opened_new(caller, attributes, flags)?
+            }
             other => return Err(unexpected("create", &other)),
         };
         handle.file().is_unnamed.store(true, Ordering::Release);
@@ -191,7 +194,6 @@ impl Opener<'_> {
         flags: OpenFlags,
     ) -> Result<(Attributes, FileHandle), FsError> {
         let opened = self.open_files.begin(attributes.inode)?;
-        self.open_files.losses.note_creation(attributes.inode);
         let handle = self.handle(opened, caller, flags);
         handle.file().learn(&attributes);
         handle.file().is_new.lock().get_or_insert(true);

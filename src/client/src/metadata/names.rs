@@ -148,6 +148,7 @@ impl Names {
         match self.metadata.change(caller, operation).await? {
             Outcome::Attributes(attributes) => {
                 self.metadata.sessions.pending.allowances.created(charge, attributes.inode);
+                self.metadata.sessions.losses.note_creation(attributes.inode);
                 Ok(self.metadata.learned(attributes))
             }
             other => Err(unexpected("create", &other)),

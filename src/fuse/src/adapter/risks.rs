@@ -5,7 +5,6 @@ use std::sync::Arc;
 use ministry_types::InodeId;
 
 use super::Adapter;
-use crate::state::shared_state::NAMES;
 
 /// A change of an inode under way. It must be dropped before its reply.
 pub(crate) struct Change(Arc<Adapter>, InodeId);
@@ -14,13 +13,8 @@ impl Drop for Change {
     fn drop(&mut self) {
         let Change(adapter, inode) = self;
         // In this order, because kept data becomes a step.
-        let is_at_risk = adapter.client.is_at_risk(*inode);
-        let has_steps_at_risk = adapter.client.has_steps_at_risk();
-        if is_at_risk || has_steps_at_risk {
+        if adapter.client.is_at_risk(*inode) || adapter.client.has_steps_at_risk() {
             adapter.shared.put_at_risk(*inode);
-        }
-        if has_steps_at_risk {
-            adapter.shared.put_at_risk(NAMES);
         }
     }
 }

@@ -100,7 +100,7 @@ impl Standby {
         let Adapter { client, shared, .. } = &*standby.adapter;
         client.keep_losses_in(shared.losses());
         client.keep_unsynced_in(shared.unsynced());
-        shared.set_spool(client.has_spool());
+        client.show_spool_use_in(shared.spool_use());
         standby.adapter.record_client();
         set_read_ahead(&setup.device, options.read_ahead_kib);
         Ok(standby)

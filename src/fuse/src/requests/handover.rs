@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fuser::FileHandle as Number;
@@ -192,6 +193,7 @@ impl Adapter {
         });
         let (lineage, spool) = (self.shared.next_lineage(), spool.map(|spool| spool.opened));
         let files = self.client.succeed(&lineage, is_orderly, wanted.collect(), spool)?;
+        self.client.show_spool_use_in(self.shared.spool_use());
         self.special_files.import(&self.client, &carried.special_files);
         let [stored, locked] = [Risk::Stores, Risk::Locks].map(|risk| {
             let at_risk = handles.iter().filter(|(number, _)| self.shared.has_risk(*number, risk));
@@ -254,12 +256,13 @@ impl Adapter {
         let is_whole = spool.is_some_and(|MountSpool { opened, has_existed }| {
             *has_existed && opened.damaged == 0 && !opened.is_shortened
         });
-        if !is_orderly && shared.has_spool() && !is_whole {
-            tracing::error!("the spool of this mount is gone or harmed, so changes may be lost");
+        if !is_orderly && !is_whole && shared.spool_use().load(Ordering::Acquire) > 0 {
+            tracing::error!(
+                "the spool of this mount is gone or harmed, so changes may be lost; each file can fail its first fsync until you run 'ministryctl sync'"
+            );
             client.record_loss(Loss::AnyData);
             client.record_loss(Loss::Names(None));
         }
-        shared.set_spool(spool.is_some());
     }
 
     fn restore_file(&self, number: Number, file: FileHandle, kind: HandleKind, state: FileState) {

@@ -21,7 +21,6 @@ use rustix::fs::MemfdFlags;
 
 pub(crate) use handles::{HandleKind, HandleRecord, Risk};
 pub(crate) use names::NAME_SLOTS;
-pub(crate) use risks::NAMES;
 
 /// The state in a file without a name. Pages that were never used take no memory.
 #[derive(Debug)]
@@ -54,8 +53,7 @@ struct Additions {
     /// Where each handle is in the record of losses.
     cursors: [AtomicU64; handles::USED_SLOTS],
     losses: [AtomicU64; LOSS_RECORD_WORDS],
-    /// 1: the changes in own directories are in a spool.
-    has_spool: Word,
+    spool_use: AtomicU64,
     unsynced: [AtomicU64; UNSYNCED_WORDS],
     _unused:
         [Word; handles::SPARE_WORDS - handles::USED_SLOTS - LOSS_RECORD_WORDS - 1 - UNSYNCED_WORDS],
@@ -130,12 +128,9 @@ impl SharedState {
         &self.layout.additions.unsynced
     }
 
-    pub(crate) fn has_spool(&self) -> bool {
-        self.layout.additions.has_spool.get() > 0
-    }
-
-    pub(crate) fn set_spool(&self, has_spool: bool) {
-        self.layout.additions.has_spool.set(has_spool.into());
+    /// Returns the word that is 1 while the spool has changes.
+    pub(crate) fn spool_use(&self) -> &'static AtomicU64 {
+        &self.layout.additions.spool_use
     }
 
     pub(crate) fn note_request(&self, id: u64) {

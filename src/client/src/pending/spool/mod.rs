@@ -17,8 +17,8 @@ mod space;
 mod tests;
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use ministry_types::format::FeatureLevel;
@@ -137,6 +137,8 @@ pub struct Spool {
     emptied: Notify,
     /// The disk may still have a record that was released.
     is_dirty: AtomicBool,
+    /// See [`Spool::show_use_in`].
+    in_use: OnceLock<&'static AtomicU64>,
     /// Held during a sync, so that a second caller waits for it.
     syncing: tokio::sync::Mutex<()>,
 }
@@ -186,6 +188,7 @@ impl Spool {
             sealer,
             space: Mutex::new(space),
             emptied: Notify::new(),
+            in_use: OnceLock::new(),
             // The earlier process may have released records that the disk still has.
             is_dirty: AtomicBool::new(content.len() > HEADER_BYTES),
             syncing: tokio::sync::Mutex::default(),
@@ -222,6 +225,19 @@ impl Spool {
         self.space.lock().is_all_free()
     }
 
+    /// Keeps a word at 1 while the spool has records, and otherwise at 0. If the spool does not survive a crash, that word
+    /// tells the next process whether anything was lost with it.
+    pub fn show_use_in(&self, word: &'static AtomicU64) {
+        let space = self.space.lock();
+        self.in_use.get_or_init(|| word);
+        self.show_use(!space.is_all_free());
+    }
+
+    /// The caller must have locked the free space.
+    fn show_use(&self, is_in_use: bool) {
+        self.in_use.get().inspect(|word| word.store(is_in_use.into(), Ordering::Release));
+    }
+
     /// Waits until all records are released. Cancel safe.
     pub async fn until_empty(&self) {
         loop {
@@ -236,7 +252,15 @@ impl Spool {
     /// Adds a record. `None`: the spool is full.
     pub(crate) fn add(self: &Arc<Spool>, record: &Record) -> Option<Spooled> {
         let sealed = self.sealer.seal(record);
-        let place = self.space.lock().allocate(sealed.len())?;
+        let place = {
+            let mut space = self.space.lock();
+            let place = space.allocate(sealed.len())?;
+            // Without a working spool, no call is confirmed on the strength of this record.
+            if !self.has_failed() {
+                self.show_use(true);
+            }
+            place
+        };
         self.memory.write(place.start, &sealed);
         // Last, so that the death of this process leaves no half record.
         self.memory.write(place.start, &[State::Waiting as u8]);
@@ -276,6 +300,7 @@ impl Spooled {
         let mut space = self.spool.space.lock();
         space.free(self.place);
         if space.is_all_free() {
+            self.spool.show_use(false);
             self.spool.emptied.notify_waiters();
         }
     }

@@ -11,8 +11,8 @@ use super::{SharedState, Word};
 const ENTRY_BITS: u32 = 14;
 /// Stands for all inodes of an entry.
 const ALL: u64 = u64::MAX;
-/// Stands for the changes of names. No inode has this number.
-pub(crate) const NAMES: InodeId = InodeId(0);
+/// The last release, which has no spool, records changes of names under this number. No inode has it.
+const NAMES: InodeId = InodeId(0);
 
 #[derive(Debug)]
 #[repr(C)]
