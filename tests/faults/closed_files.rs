@@ -433,7 +433,7 @@ fn a_closed_file_is_synced_soon_and_its_loss_fails_a_sync_or_a_replacing_rename(
     fs::write(path(&cluster, "old"), content(5)).unwrap();
     wait::until_true(GOING_ON, "all members sync it", || syncs(&cluster) >= before + 3.0);
     let background = Hold::at(cluster.mount(writer), "closed-files");
-    for name in ["synced", "renamed"] {
+    for name in ["synced", "renamed", "moved"] {
         fs::write(path(&cluster, name), content(11)).unwrap();
     }
     cut_power(&mut cluster);
@@ -441,6 +441,9 @@ fn a_closed_file_is_synced_soon_and_its_loss_fails_a_sync_or_a_replacing_rename(
     assert_eq!(sync("synced").unwrap_err().raw_os_error(), Some(libc::EIO));
     let renamed = fs::rename(path(&cluster, "renamed"), path(&cluster, "old"));
     assert_eq!(renamed.unwrap_err().raw_os_error(), Some(libc::EIO));
+    // This function copies the file if its rename fails.
+    let moving = Program::new("python3").args(["-c", "import shutil; shutil.move('moved', 'old')"]);
+    moving.dir(cluster.mount(writer)).fails();
     drop(background);
     assert!(sync("old").is_ok() && fs::read(path(&cluster, "old")).unwrap() == content(5));
 }

@@ -58,6 +58,7 @@ impl Opener<'_> {
             Answer::Attributes(attributes) => self.metadata.learned(attributes),
             other => return Err(unexpected("open", &other)),
         };
+        self.open_files.losses.at_open(inode, read && !flags.truncate)?;
         if flags.truncate && attributes.kind == FileKind::Regular {
             self.writer.truncate_at_open(caller, inode, deadline).await?;
         }

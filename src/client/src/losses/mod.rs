@@ -9,6 +9,8 @@
 //! | `close` | each time, until a `write` or `fsync` of that open file has failed. A child process closes inherited descriptors and ignores the result |
 //! | `fsync` | once for a loss since the open, and for an earlier one that no `write` or `fsync` has reported |
 //! | `fsync` of a directory, or of a file that is open only for reading | once after a loss of names, because a path may lead to an older file again |
+//! | a `rename` that replaces a file | once for a loss of its source that no call has reported |
+//! | the next `open` of that source | if it can read the damaged data |
 //! | a new name in a directory | once after a loss of names in that directory |
 //! | a sync of everything | once after any loss |
 //!
@@ -237,7 +239,19 @@ impl LossRecord {
 
     /// Fails a rename once if its source has a loss that nobody was told of. The file must not replace a whole one.
     pub fn at_replacement(&self, source: InodeId) -> Result<(), FsError> {
-        self.report(0, |table| table.take(source, Due::Sync))
+        self.report(0, |table| {
+            let mark = table.of(source);
+            if let Some(cause) = mark.cause_if(Due::Sync).and(mark.cause_after(0)) {
+                table.add(source, Mark::new(0, cause, Due::Open));
+            }
+            table.take(source, Due::Sync)
+        })
+    }
+
+    /// Fails the first `open` after [`LossRecord::at_replacement`] has reported lost data, if it `reads` the file. Libraries
+    /// such as Python's `shutil.move` answer any error of a rename by copying the file over its target.
+    pub fn at_open(&self, inode: InodeId, reads: bool) -> Result<(), FsError> {
+        self.report(0, |table| table.take(inode, Due::Open).filter(|_| reads))
     }
 
     /// Fails the `fsync` of a directory once after a loss. The lost names may be in any directory by now.

@@ -37,6 +37,7 @@ pub(super) enum Scope {
 pub(super) enum Due {
     Sync = 1,
     NewName = 2,
+    Open = 4,
 }
 
 /// The losses of one inode or scope.
@@ -255,8 +256,8 @@ impl<'a> Table<'a> {
     /// Drops the reports to closed files and directories that are not known to have a loss.
     pub fn end_suspicions(self) {
         for set in self.sets() {
-            take(Set::new(set).common, Due::Sync);
-            take(Set::new(set).common, Due::NewName);
+            let common = Set::new(set).common;
+            Mark { due: 0, ..Mark::load(common) }.store(common);
         }
     }
 }

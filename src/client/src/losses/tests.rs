@@ -209,3 +209,15 @@ fn no_file_takes_the_report_of_another() {
     files.clone().for_each(|file| overflowing.record(Loss::Unsynced(file)));
     assert_eq!(files.filter(|file| overflowing.at_replacement(*file).is_ok()).count(), 0);
 }
+
+#[test]
+fn only_the_first_open_after_a_refused_rename_fails_and_only_if_it_reads() {
+    let (record, [copied, rewritten]) = (LossRecord::default(), [1, 2].map(InodeId));
+    for file in [copied, rewritten] {
+        record.record(Loss::Unsynced(file));
+        assert_eq!(record.at_open(file, true), Ok(()));
+        assert_eq!(record.at_replacement(file), Err(FsError::Damaged));
+    }
+    assert_eq!([true; 2].map(|reads| record.at_open(copied, reads).is_ok()), [false, true]);
+    assert_eq!([false, true].map(|reads| record.at_open(rewritten, reads).is_ok()), [true; 2]);
+}
