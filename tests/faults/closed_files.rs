@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::sleep;
@@ -265,6 +265,25 @@ fn crash(cluster: &mut Cluster, mount: usize) {
 }
 
 #[test]
+fn a_crash_fails_the_next_sync_if_the_changes_in_the_spool_were_zeroed() {
+    let mut cluster = Cluster::light(1);
+    let victim = cluster.add_mount_with(HOLD_POINTS);
+    let work = cluster.mount(victim).join("work");
+    fs::create_dir(&work).unwrap();
+    let mut journal = Hold::at(cluster.mount(victim), "journal");
+    fs::write(work.join("file"), SECRET).unwrap();
+    journal.await_arrival();
+    for spool in spools(&cluster) {
+        let file = fs::File::options().write(true).open(spool).unwrap();
+        file.write_all_at(&[0; 4096], 4096).unwrap();
+    }
+    crash(&mut cluster, victim);
+    drop(journal);
+    assert!(!cluster.mount(0).join("work/file").exists());
+    cluster.plain_ctl().arg("sync").arg(cluster.mount(victim)).fails();
+}
+
+#[test]
 fn a_crash_reports_no_loss_if_a_missing_failed_or_removed_spool_had_no_changes() {
     let mut cluster = Cluster::light(1);
     let (disk, _, on_disk) = disk_for_spools(&cluster);
@@ -475,7 +494,9 @@ fn a_power_cut_is_reported_although_the_serving_process_dies_meanwhile() {
     holder.args(["-c", HOLDER]).arg(open).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut holder = holder.spawn().unwrap();
     holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    fs::write(&new, content(17)).unwrap();
+    for path in [&new, &new.with_extension("copied")] {
+        fs::write(path, content(17)).unwrap();
+    }
     let worker = cluster.mount_process(writer).process().id().to_string();
     cluster.disks().iter().for_each(LoopDisk::fail);
     cluster.kill_all(false);
@@ -484,6 +505,9 @@ fn a_power_cut_is_reported_although_the_serving_process_dies_meanwhile() {
     cluster.disks().iter().for_each(LoopDisk::recover);
     cluster.start_all();
     wait::until_true(GOING_ON, "the mount serves", || fs::metadata(&old).is_ok());
+    // A library copies the file if the crash has failed its rename.
+    let copied = fs::copy(new.with_extension("copied"), &old);
+    assert_eq!(copied.unwrap_err().raw_os_error(), Some(libc::EIO));
     assert_eq!(fs::rename(new, &old).unwrap_err().raw_os_error(), Some(libc::EIO));
     assert_eq!(holder.wait().unwrap().code(), Some(libc::EIO));
     assert!(fs::read(old).unwrap() == content(5));

@@ -47,4 +47,4 @@ pub use adapter::ioctl::sync_mount;
 pub use kernel::options::{IoMode, KernelCache, MountOptions, Permissions};
 pub use kernel::{abort_guard, connection, mount_table, mount_users, options, profile};
 pub use mount::{Mount, MountError, Standby, Unmount, remount, unmount_path};
-pub use requests::handover::{Carried, MountSpool, Parked};
+pub use requests::handover::{Carried, Parked};

@@ -84,7 +84,7 @@ async fn serve(
     let (mut found, mut spools) = (None, Spools::new(plan, &contact.credentials.identity));
     if held.is_none() {
         block_in_place(|| {
-            client.use_spool(spools.own(client.lineage().instance).map(|own| own.opened));
+            client.use_spool(spools.own(client.lineage().instance));
             spools.send_others(&client, !options.read_only, &mut tasks);
         });
         let why = async |_| {

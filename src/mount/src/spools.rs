@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use ministry_client::spool::{OpenedSpool, SPOOL_BYTES, Spool, SpoolOwner};
 use ministry_client::{Caching, Client, Loss};
-use ministry_fuse::MountSpool;
 use ministry_transport::{Identity, Subject};
 use ministry_types::text::PathText;
 use tokio::task::JoinSet;
@@ -150,7 +149,7 @@ impl Spools {
     }
 
     /// Opens or creates the spool of this mount. `None`: it needs none, or can have none. Blocks.
-    pub fn own(&mut self, instance: u64) -> Option<MountSpool> {
+    pub fn own(&mut self, instance: u64) -> Option<OpenedSpool> {
         if !self.has_journals {
             return None;
         }
@@ -162,7 +161,7 @@ impl Spools {
         opened.ok()
     }
 
-    fn open_own(&mut self, instance: u64) -> io::Result<MountSpool> {
+    fn open_own(&mut self, instance: u64) -> io::Result<OpenedSpool> {
         let folder = self.folder.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
         prepare(folder)?;
         let path = folder.join(format!("{instance:016x}.{EXTENSION}"));
@@ -189,7 +188,7 @@ impl Spools {
         };
         report(&path, &opened);
         self.own = Some(Held { path, spool: Arc::clone(&opened.spool) });
-        Ok(MountSpool { opened, has_existed })
+        Ok(opened)
     }
 
     /// Looks at the spools of mounts that have ended. If `may_send`, begins to send those that belong to this one. Blocks.

@@ -1,7 +1,7 @@
 //! Gives a client its spool, and sends the steps in the spools of others. It is for the mount, and not part of the promised API.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use super::client::Client;
 use crate::pending::spool::OpenedSpool;
@@ -17,12 +17,9 @@ impl Client {
         opened.into_iter().for_each(|opened| _ = self.replay(opened, Origin::Predecessor));
     }
 
-    /// Calls [`Spool::show_use_in`](crate::spool::Spool::show_use_in). Without a spool, it sets the word to 0.
+    /// Calls [`Spool::show_use_in`](crate::spool::Spool::show_use_in), if it has a spool.
     pub fn show_spool_use_in(&self, word: &'static AtomicU64) {
-        match self.core.sessions.pending.spool.get() {
-            Some(Some(spool)) => spool.show_use_in(word),
-            _ => word.store(0, Ordering::Release),
-        }
+        self.core.sessions.pending.spool().inspect(|spool| spool.show_use_in(word));
     }
 
     /// Begins to send the steps in the spool of a mount that has ended. [`Client::save_unsent`] gets those that cannot be

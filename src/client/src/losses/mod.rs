@@ -10,7 +10,7 @@
 //! | `fsync` | once for a loss since the open, and for an earlier one that no `write` or `fsync` has reported |
 //! | `fsync` of a directory, or of a file that is open only for reading | once after a loss of names, because a path may lead to an older file again |
 //! | a `rename` that replaces a file | once for a loss of its source that no call has reported |
-//! | the next `open` of that source | if it can read the damaged data |
+//! | `open` for reading | once after such a `rename`, or after a crash that may have interrupted one |
 //! | a new name in a directory | once after a loss of names in that directory |
 //! | a sync of everything | once after any loss |
 //!
@@ -46,6 +46,8 @@ pub enum Loss {
     RemovedData(InodeId, FsError),
     /// Unsynced writes to a file, perhaps: all their replicas have failed.
     Unsynced(InodeId),
+    /// The same for writes of a process that has crashed. That crash may have failed a rename of the file.
+    Inherited(InodeId),
     /// Writes to files that are not known, perhaps.
     AnyData,
     /// A change of an object that its open files do not rely on, such as its new name.
@@ -159,6 +161,9 @@ impl LossRecord {
                 table.add(inode, of_data.certain())
             }
             Loss::Unsynced(inode) => table.add(inode, of_data),
+            Loss::Inherited(inode) => {
+                table.add(inode, of_data.merged(Mark::new(0, cause, Due::Open)))
+            }
             Loss::AnyData => table.add_to_all(of_data),
             Loss::Object(inode) => table.add(inode, of_object),
             Loss::ObjectsAlike(hash) => table.add_to_alike(hash, of_object),
@@ -240,15 +245,14 @@ impl LossRecord {
     /// Fails a rename once if its source has a loss that nobody was told of. The file must not replace a whole one.
     pub fn at_replacement(&self, source: InodeId) -> Result<(), FsError> {
         self.report(0, |table| {
-            let mark = table.of(source);
-            if let Some(cause) = mark.cause_if(Due::Sync).and(mark.cause_after(0)) {
+            if let Some(cause) = table.of(source).cause_if(Due::Sync) {
                 table.add(source, Mark::new(0, cause, Due::Open));
             }
             table.take(source, Due::Sync)
         })
     }
 
-    /// Fails the first `open` after [`LossRecord::at_replacement`] has reported lost data, if it `reads` the file. Libraries
+    /// Fails the first `open` after [`LossRecord::at_replacement`] has failed, if it `reads` the file. Libraries
     /// such as Python's `shutil.move` answer any error of a rename by copying the file over its target.
     pub fn at_open(&self, inode: InodeId, reads: bool) -> Result<(), FsError> {
         self.report(0, |table| table.take(inode, Due::Open).filter(|_| reads))

@@ -213,8 +213,9 @@ fn no_file_takes_the_report_of_another() {
 #[test]
 fn only_the_first_open_after_a_refused_rename_fails_and_only_if_it_reads() {
     let (record, [copied, rewritten]) = (LossRecord::default(), [1, 2].map(InodeId));
+    record.record(Loss::Object(copied));
+    record.record(Loss::Unsynced(rewritten));
     for file in [copied, rewritten] {
-        record.record(Loss::Unsynced(file));
         assert_eq!(record.at_open(file, true), Ok(()));
         assert_eq!(record.at_replacement(file), Err(FsError::Damaged));
     }

@@ -134,6 +134,11 @@ impl DataPath {
         self.unsynced.lock().has(inode)
     }
 
+    /// Returns whether storage may have unsynced changes of a file from an earlier process of this client.
+    pub(crate) fn has_inherited(&self, inode: InodeId) -> bool {
+        self.unsynced.lock().has_inherited(inode)
+    }
+
     /// Writes data. Returns the allocated bytes of each chunk that was written to.
     ///
     /// # Cancel safety

@@ -81,11 +81,21 @@ struct Changes {
     /// Its disks were asked to sync for another group. Only the confirmation of its own group is missing.
     is_flushed: bool,
     slot: Option<Slot>,
+    /// An earlier process has made the oldest of these changes.
+    is_inherited: bool,
 }
 
 impl Changes {
     fn new(group: GroupRange, verifier: Epoch, slot: Option<Slot>) -> Changes {
-        Changes { group, verifier, newest: 0, due_until: None, is_flushed: false, slot }
+        Changes {
+            group,
+            verifier,
+            newest: 0,
+            due_until: None,
+            is_flushed: false,
+            slot,
+            is_inherited: false,
+        }
     }
 
     fn set_verifier(&mut self, verifier: Epoch) {
@@ -103,7 +113,8 @@ impl UnsyncedObjects {
         self.kept = Some(kept);
         for slot in filled {
             let (object, group, verifier) = slot.read().expect("it is filled");
-            self.records.insert(Scope::of(object), Changes::new(group, verifier, Some(slot)));
+            let changes = Changes::new(group, verifier, Some(slot));
+            self.records.insert(Scope::of(object), Changes { is_inherited: true, ..changes });
         }
         if let Some(verifier) = of_groups {
             groups.iter().for_each(|group| self.add_group(*group, verifier));
@@ -127,6 +138,11 @@ impl UnsyncedObjects {
     /// Returns whether a file may have unsynced changes.
     pub fn has(&self, inode: InodeId) -> bool {
         self.has_groups() || self.records.range(Scope::all_of(inode)).next().is_some()
+    }
+
+    /// Returns whether an earlier process has left unsynced changes of a file.
+    pub fn has_inherited(&self, inode: InodeId) -> bool {
+        self.records.range(Scope::all_of(inode)).any(|(_, changes)| changes.is_inherited)
     }
 
     fn has_groups(&self) -> bool {
@@ -224,10 +240,12 @@ impl UnsyncedObjects {
         if verifier > known.verifier {
             lose(match scope {
                 Scope::Group(_) => Loss::AnyData,
+                Scope::Object(inode, _) if known.is_inherited => Loss::Inherited(inode),
                 Scope::Object(inode, _) => Loss::Unsynced(inode),
             });
             known.set_verifier(verifier);
         }
+        known.is_inherited = false;
         known.due_until.take_if(|until| *until <= covered);
         if known.newest <= covered {
             self.forget(scope);
@@ -308,7 +326,7 @@ mod tests {
         process(memory).changed(object(5), GROUP, Epoch(1));
         let mut last = process(memory);
         assert_eq!(last.due()[&GROUP], [1, 3, 4, 5].map(|inode| Scope::of(object(inode))));
-        let lost = [1, 3, 5].map(|inode| Loss::Unsynced(InodeId(inode)));
+        let lost = [1, 3, 5].map(|inode| Loss::Inherited(InodeId(inode)));
         assert_eq!(sync_all(&mut last, 2, 0), lost);
         assert!(process(memory).all().is_empty());
     }

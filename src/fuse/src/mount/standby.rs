@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use fuser::SessionACL;
+use ministry_client::spool::OpenedSpool;
 use ministry_client::{Client, Snapshot, SnapshotView};
 use ministry_types::InodeId;
 use ministry_types::limits::SESSION_TIMEOUT;
@@ -28,7 +29,7 @@ use crate::kernel::options::{KernelCache, MountOptions, Permissions};
 use crate::kernel::profile::Profiler;
 use crate::mount::{access_times, unsent};
 use crate::requests::gate::Gate;
-use crate::requests::handover::{self, Carried, MountSpool};
+use crate::requests::handover::{self, Carried};
 use crate::requests::observer::Observer;
 use crate::requests::service::MinistryFilesystem;
 use crate::state::kernel_cache::KernelTimeouts;
@@ -219,7 +220,7 @@ impl Standby {
     pub async fn take_over(
         self,
         carried: Option<Carried>,
-        spool: Option<MountSpool>,
+        spool: Option<OpenedSpool>,
     ) -> io::Result<Mount> {
         if carried.is_none() && self.adapter.timeouts.is_on() {
             // Nobody knows what the kernel still caches under the old leases.

@@ -30,15 +30,6 @@ const ATTEMPTS: [Duration; 3] =
 /// Time for the sync before the first attempt, during which programs go on.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The spool of a mount, as a later process has found it.
-#[derive(Debug)]
-pub struct MountSpool {
-    /// The spool, and the steps in it.
-    pub opened: OpenedSpool,
-    /// `false`: this process has created it.
-    pub has_existed: bool,
-}
-
 /// What an upgrade passes on, beyond the state that also outlives a crash.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Carried {
@@ -178,7 +169,7 @@ impl Adapter {
     pub(crate) async fn take_over(
         &self,
         carried: Option<Carried>,
-        spool: Option<MountSpool>,
+        spool: Option<OpenedSpool>,
     ) -> Result<(), FsError> {
         let (is_orderly, mut carried) = (carried.is_some(), carried.unwrap_or_default());
         self.take_losses_over(is_orderly, spool.as_ref());
@@ -191,9 +182,8 @@ impl Adapter {
                 state.map_or((of.flags, Vec::new()), |state| (state.flags, state.locks.clone()));
             CarriedFile { inode: of.inode, caller: opener(of), flags, locks }
         });
-        let (lineage, spool) = (self.shared.next_lineage(), spool.map(|spool| spool.opened));
+        let lineage = self.shared.next_lineage();
         let files = self.client.succeed(&lineage, is_orderly, wanted.collect(), spool)?;
-        self.client.show_spool_use_in(self.shared.spool_use());
         self.special_files.import(&self.client, &carried.special_files);
         let [stored, locked] = [Risk::Stores, Risk::Locks].map(|risk| {
             let at_risk = handles.iter().filter(|(number, _)| self.shared.has_risk(*number, risk));
@@ -248,20 +238,22 @@ impl Adapter {
     }
 
     /// Goes on with the record of losses. It gets what a crash has cost with the spool, if that is gone or harmed.
-    fn take_losses_over(&self, is_orderly: bool, spool: Option<&MountSpool>) {
+    fn take_losses_over(&self, is_orderly: bool, spool: Option<&OpenedSpool>) {
         let Adapter { client, shared, .. } = self;
         client.keep_losses_in(shared.losses());
         client.keep_unsynced_in(shared.unsynced());
         shared.read_former_losses(|loss| client.record_loss(loss));
-        let is_whole = spool.is_some_and(|MountSpool { opened, has_existed }| {
-            *has_existed && opened.damaged == 0 && !opened.is_shortened
-        });
-        if !is_orderly && !is_whole && shared.spool_use().load(Ordering::Acquire) > 0 {
+        let (word, found) = (shared.spool_use(), spool.map_or(0, OpenedSpool::steps));
+        if !is_orderly && (found as u64) < word.load(Ordering::Acquire) {
             tracing::error!(
-                "the spool of this mount is gone or harmed, so changes may be lost; each file can fail its first fsync until you run 'ministryctl sync'"
+                "the spool of this mount is gone or harmed, so changes are lost; each file can fail its first fsync until you run 'ministryctl sync'"
             );
             client.record_loss(Loss::AnyData);
             client.record_loss(Loss::Names(None));
+        }
+        match spool {
+            Some(opened) => opened.spool.show_use_in(word),
+            None => word.store(0, Ordering::Release),
         }
     }
 

@@ -128,7 +128,7 @@ impl SharedState {
         &self.layout.additions.unsynced
     }
 
-    /// Returns the word that is 1 while the spool has changes.
+    /// Returns the word with the number of records in the spool.
     pub(crate) fn spool_use(&self) -> &'static AtomicU64 {
         &self.layout.additions.spool_use
     }

@@ -147,6 +147,23 @@ impl Syncer {
         sessions.losses.at_replacement(inode).and(synced)
     }
 
+    /// Fails an `open` that `reads` a damaged file in place of a failed rename. See
+    /// [`LossRecord::at_open`](crate::losses::LossRecord::at_open).
+    pub async fn check_open(
+        &self,
+        caller: &Caller,
+        inode: InodeId,
+        reads: bool,
+    ) -> Result<(), FsError> {
+        // Only a sync shows whether the data of a process that has crashed is lost.
+        if reads && self.data.as_path().is_some_and(|path| path.has_inherited(inode)) {
+            let progress = &Progress::default();
+            let sync = |deadline| self.sync_data(caller, inode, deadline, progress);
+            Box::pin(timed_with_progress("open", progress, sync)).await?;
+        }
+        self.metadata.sessions.losses.at_open(inode, reads)
+    }
+
     /// Syncs the chunks of a file that need not be open.
     async fn sync_data(
         &self,

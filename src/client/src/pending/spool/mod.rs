@@ -17,8 +17,8 @@ mod space;
 mod tests;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use ministry_types::format::FeatureLevel;
@@ -137,10 +137,23 @@ pub struct Spool {
     emptied: Notify,
     /// The disk may still have a record that was released.
     is_dirty: AtomicBool,
-    /// See [`Spool::show_use_in`].
-    in_use: OnceLock<&'static AtomicU64>,
+    in_use: Mutex<InUse>,
     /// Held during a sync, so that a second caller waits for it.
     syncing: tokio::sync::Mutex<()>,
+}
+
+/// Counts the records that the next process must find. A record counts only while it is whole in a working spool.
+struct InUse {
+    records: u64,
+    /// See [`Spool::show_use_in`].
+    word: Option<&'static AtomicU64>,
+}
+
+impl InUse {
+    fn add(&mut self, records: i64) {
+        self.records = self.records.strict_add_signed(records);
+        self.word.inspect(|word| word.store(self.records, Ordering::Release));
+    }
 }
 
 impl std::fmt::Debug for Spool {
@@ -154,6 +167,8 @@ impl std::fmt::Debug for Spool {
 pub(crate) struct Spooled {
     spool: Arc<Spool>,
     place: Range<usize>,
+    /// It counts for [`InUse`].
+    is_counted: bool,
 }
 
 impl Spool {
@@ -188,14 +203,14 @@ impl Spool {
             sealer,
             space: Mutex::new(space),
             emptied: Notify::new(),
-            in_use: OnceLock::new(),
+            in_use: Mutex::new(InUse { records: found.len() as u64, word: None }),
             // The earlier process may have released records that the disk still has.
             is_dirty: AtomicBool::new(content.len() > HEADER_BYTES),
             syncing: tokio::sync::Mutex::default(),
         });
         let leftover = |(place, state, record)| Leftover {
             record,
-            spooled: Spooled { spool: Arc::clone(&spool), place },
+            spooled: Spooled { spool: Arc::clone(&spool), place, is_counted: true },
             is_refused: state == State::Refused,
         };
         let leftovers = found.into_iter().map(leftover).collect();
@@ -225,17 +240,11 @@ impl Spool {
         self.space.lock().is_all_free()
     }
 
-    /// Keeps a word at 1 while the spool has records, and otherwise at 0. If the spool does not survive a crash, that word
-    /// tells the next process whether anything was lost with it.
+    /// Keeps the number of records in a word. If the spool has fewer after a crash, the others are lost.
     pub fn show_use_in(&self, word: &'static AtomicU64) {
-        let space = self.space.lock();
-        self.in_use.get_or_init(|| word);
-        self.show_use(!space.is_all_free());
-    }
-
-    /// The caller must have locked the free space.
-    fn show_use(&self, is_in_use: bool) {
-        self.in_use.get().inspect(|word| word.store(is_in_use.into(), Ordering::Release));
+        let mut in_use = self.in_use.lock();
+        in_use.word = Some(word);
+        in_use.add(0);
     }
 
     /// Waits until all records are released. Cancel safe.
@@ -252,19 +261,13 @@ impl Spool {
     /// Adds a record. `None`: the spool is full.
     pub(crate) fn add(self: &Arc<Spool>, record: &Record) -> Option<Spooled> {
         let sealed = self.sealer.seal(record);
-        let place = {
-            let mut space = self.space.lock();
-            let place = space.allocate(sealed.len())?;
-            // Without a working spool, no call is confirmed on the strength of this record.
-            if !self.has_failed() {
-                self.show_use(true);
-            }
-            place
-        };
+        let place = self.space.lock().allocate(sealed.len())?;
         self.memory.write(place.start, &sealed);
         // Last, so that the death of this process leaves no half record.
         self.memory.write(place.start, &[State::Waiting as u8]);
-        Some(Spooled { spool: Arc::clone(self), place })
+        let is_counted = !self.has_failed();
+        self.in_use.lock().add(is_counted.into());
+        Some(Spooled { spool: Arc::clone(self), place, is_counted })
     }
 
     /// Makes the states of all records durable. Cancel safe.
@@ -296,11 +299,11 @@ impl Spooled {
 
     /// Frees the record, because its step is logged or saved.
     pub fn release(self) {
+        self.spool.in_use.lock().add(-i64::from(self.is_counted));
         self.set_state(State::Released);
         let mut space = self.spool.space.lock();
         space.free(self.place);
         if space.is_all_free() {
-            self.spool.show_use(false);
             self.spool.emptied.notify_waiters();
         }
     }
