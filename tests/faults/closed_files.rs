@@ -481,6 +481,17 @@ except OSError as error:
     sys.exit(error.errno)
 ";
 
+/// Cuts the power of all nodes, and kills the serving process before they return. `background` holds its syncs.
+fn cut_power_and_crash(cluster: &mut Cluster, writer: usize, background: Hold) {
+    let worker = cluster.mount_process(writer).process().id().to_string();
+    cluster.disks().iter().for_each(LoopDisk::fail);
+    cluster.kill_all(false);
+    Program::new("kill").arg("-KILL").arg(worker).ok();
+    drop(background);
+    cluster.disks().iter().for_each(LoopDisk::recover);
+    cluster.start_all();
+}
+
 #[test]
 fn a_power_cut_is_reported_although_the_serving_process_dies_meanwhile() {
     let mut cluster = on_loop_disks();
@@ -497,13 +508,7 @@ fn a_power_cut_is_reported_although_the_serving_process_dies_meanwhile() {
     for path in [&new, &new.with_extension("copied")] {
         fs::write(path, content(17)).unwrap();
     }
-    let worker = cluster.mount_process(writer).process().id().to_string();
-    cluster.disks().iter().for_each(LoopDisk::fail);
-    cluster.kill_all(false);
-    Program::new("kill").arg("-KILL").arg(worker).ok();
-    drop(background);
-    cluster.disks().iter().for_each(LoopDisk::recover);
-    cluster.start_all();
+    cut_power_and_crash(&mut cluster, writer, background);
     wait::until_true(GOING_ON, "the mount serves", || fs::metadata(&old).is_ok());
     // A library copies the file if the crash has failed its rename.
     let copied = fs::copy(new.with_extension("copied"), &old);
@@ -524,13 +529,7 @@ fn after_a_power_cut_and_a_crash_exactly_the_unsynced_files_fail_to_replace_othe
     cluster.plain_ctl().arg("sync").arg(&top).ok();
     let background = Hold::at(&top, "closed-files");
     damaged.iter().for_each(|path| fs::write(path, content(11)).unwrap());
-    let worker = cluster.mount_process(writer).process().id().to_string();
-    cluster.disks().iter().for_each(LoopDisk::fail);
-    cluster.kill_all(false);
-    Program::new("kill").arg("-KILL").arg(worker).ok();
-    drop(background);
-    cluster.disks().iter().for_each(LoopDisk::recover);
-    cluster.start_all();
+    cut_power_and_crash(&mut cluster, writer, background);
     wait::until_true(GOING_ON, "the mount serves", || fs::metadata(&target).is_ok());
     for (number, (intact, damaged)) in intact.iter().zip(&damaged).enumerate() {
         if number == 10 {
